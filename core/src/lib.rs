@@ -13,7 +13,7 @@
 //! Layers; a file imports only from rows above its own:
 //!
 //! ```text
-//! vocabulary   shared  several  id  time  keyspace  config  version/  row  update  durable  presence
+//! vocabulary   shared  several  plain  id  time  keyspace  config  version/  row  update  durable  presence
 //! calculation  placement  quorum  reach: marks of rare branches
 //! speech       message/  timers  input  effect            wire/: messages as bytes
 //! stage        stamps  walls  liveness  lease  hashes  context  clocks
@@ -54,6 +54,7 @@ pub mod message;
 pub mod named;
 pub mod node;
 pub mod placement;
+mod plain;
 pub mod presence;
 pub mod quorum;
 pub mod reach;

@@ -62,7 +62,7 @@ impl Results {
 
     /// As its row holds it.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("it is plain data").into()
+        crate::plain::encode(self)
     }
 }
 

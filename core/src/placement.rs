@@ -64,6 +64,10 @@ pub fn slot(key: &[u8]) -> u16 {
 }
 
 fn hashtag(key: &[u8]) -> Option<&[u8]> {
+    // Most keys have none, and `contains` looks at sixteen bytes at a time.
+    if !key.contains(&b'{') {
+        return None;
+    }
     let open = key.iter().position(|&byte| byte == b'{')?;
     let rest = &key[open + 1..];
     let close = rest.iter().position(|&byte| byte == b'}')?;

@@ -21,6 +21,11 @@ impl<T: Clone> Shared<T> {
     pub fn change(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
+
+    /// The value itself; a copy of it if a clone still has it.
+    pub fn into_inner(self) -> T {
+        Arc::unwrap_or_clone(self.0)
+    }
 }
 
 impl<T> Deref for Shared<T> {

@@ -68,7 +68,7 @@ impl Update {
 
     /// As its row holds it.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("an update is plain data").into()
+        crate::plain::encode(self)
     }
 
     /// The update of a row; `None` for bytes that no update has.
@@ -114,7 +114,7 @@ pub fn forget(forgotten: &mut Forgotten, once: &RequestId) {
 impl Page {
     /// As its row holds it.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("it is plain data").into()
+        crate::plain::encode(self)
     }
 
     /// The page of a row; `None` for bytes that none has.

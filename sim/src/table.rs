@@ -1,16 +1,18 @@
 //! A table of rows that clones share: worlds are cloned for snapshots and branches, and most rows differ in none of them.
 //!
 //! Rows lie in chunks. The first change in a chunk after a clone copies that chunk alone; who reads copies nothing.
+//!
+//! A world stays in its thread, so chunks are counted without atomics: an event changes a dozen rows, and each change asks.
 
-use quorate_core::shared::Shared;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Index, IndexMut};
+use std::rc::Rc;
 
 /// Rows by number, in chunks of so many.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<T, const CHUNK: usize = 64> {
-    chunks: Vec<Shared<Vec<T>>>,
+    chunks: Vec<Rc<Vec<T>>>,
 }
 
 impl<T, const CHUNK: usize> Default for Table<T, CHUNK> {
@@ -39,10 +41,10 @@ impl<T, const CHUNK: usize> Table<T, CHUNK> {
 impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
     /// So many equal rows; they take room only as they change.
     pub(crate) fn of(row: T, rows: usize) -> Self {
-        let full = Shared::new(vec![row; CHUNK.min(rows)]);
+        let full = Rc::new(vec![row; CHUNK.min(rows)]);
         let mut chunks = vec![full; rows.div_ceil(CHUNK)];
         if let Some(last) = chunks.last_mut().filter(|_| !rows.is_multiple_of(CHUNK)) {
-            last.change().truncate(rows % CHUNK);
+            Rc::make_mut(last).truncate(rows % CHUNK);
         }
         Self { chunks }
     }
@@ -50,14 +52,14 @@ impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
     /// One more row.
     pub(crate) fn push(&mut self, row: T) {
         match self.chunks.last_mut() {
-            Some(last) if last.len() < CHUNK => last.change().push(row),
-            Some(_) | None => self.chunks.push(Shared::new(vec![row])),
+            Some(last) if last.len() < CHUNK => Rc::make_mut(last).push(row),
+            Some(_) | None => self.chunks.push(Rc::new(vec![row])),
         }
     }
 
     /// All rows in order, to be changed.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.chunks.iter_mut().flat_map(|chunk| chunk.change().iter_mut())
+        self.chunks.iter_mut().flat_map(|chunk| Rc::make_mut(chunk).iter_mut())
     }
 }
 
@@ -78,7 +80,7 @@ impl<T, const CHUNK: usize> Index<usize> for Table<T, CHUNK> {
 
 impl<T: Clone, const CHUNK: usize> IndexMut<usize> for Table<T, CHUNK> {
     fn index_mut(&mut self, row: usize) -> &mut T {
-        &mut self.chunks[row / CHUNK].change()[row % CHUNK]
+        &mut Rc::make_mut(&mut self.chunks[row / CHUNK])[row % CHUNK]
     }
 }
 

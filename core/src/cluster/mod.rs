@@ -152,12 +152,7 @@ pub struct Entry {
 impl Entry {
     /// Bytes that it takes on a disk.
     pub(crate) fn bytes(&self) -> usize {
-        self.encode().len()
-    }
-
-    /// As it travels.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("a change is plain data")
+        crate::plain::size(self)
     }
 }
 

@@ -146,11 +146,20 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
                 {
                     return Ok(Some(batch));
                 }
-                offset += u64::from(SECTOR_BYTES);
+                offset = self.past_blanks(segment, offset + u64::from(SECTOR_BYTES));
             }
             offset = 0;
         }
         Ok(None)
+    }
+
+    /// The first sector from here on that may begin a batch, as far as the window shows: no magic begins with a zero. Every start
+    /// searches all that was set aside and never written.
+    fn past_blanks(&self, segment: usize, offset: u64) -> u64 {
+        let within = offset.checked_sub(self.window.from).filter(|_| self.window.segment == segment);
+        let rest = within.and_then(|within| self.window.bytes.get(within as usize..)).unwrap_or_default();
+        let blanks = rest.chunks_exact(SECTOR_BYTES as usize).take_while(|sector| sector[0] == 0).count();
+        offset + blanks as u64 * u64::from(SECTOR_BYTES)
     }
 
     /// Whether something that claims to be a batch of this segment stands here, readable or not.

@@ -178,7 +178,7 @@ pub(super) fn content_from(
 
 /// Plain data behind a meta, as it stands on disks.
 pub(super) fn page(what: &impl serde::Serialize) -> Bytes {
-    postcard::to_allocvec(what).expect("it is plain data").into()
+    crate::plain::encode(what)
 }
 
 /// What [`page`] wrote.

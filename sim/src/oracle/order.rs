@@ -4,15 +4,16 @@
 //! or was told the whole. So whatever one node has acted by is decided for ever: no later leader may know otherwise.
 
 use super::judgement::{Judgement, Property, broken, node_name};
-use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::{ClusterRows, ClusterState};
 use quorate_core::id::{Epoch, Term};
+use quorate_core::shared::Shared;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Order {
     /// What the changes up to each epoch came to, and with whom first.
-    states: BTreeMap<Epoch, (u64, usize)>,
+    states: BTreeMap<Epoch, (Shared<ClusterRows>, usize)>,
     /// Which process of which node was elected.
     leaders: BTreeMap<Term, (usize, u32)>,
 }
@@ -22,10 +23,8 @@ impl Order {
         if cluster.epoch() == ClusterState::FOUNDED {
             return Ok(());
         }
-        let rows = postcard::to_allocvec(cluster.rows()).expect("rows are plain data");
-        let came = (xxhash_rust::xxh3::xxh3_64(&rows), node);
-        let known = *self.states.entry(cluster.epoch()).or_insert(came);
-        if known.0 == came.0 {
+        let known = self.states.entry(cluster.epoch()).or_insert_with(|| (cluster.rows().clone(), node));
+        if known.0 == *cluster.rows() {
             return Ok(());
         }
         let (node, first, epoch) = (node_name(node), node_name(known.1), cluster.epoch());

@@ -451,24 +451,24 @@ impl Segment {
         let length: usize = chunks.iter().map(Bytes::len).sum();
         let first = offset / SECTOR_BYTES;
         let head = (offset % SECTOR_BYTES) as usize;
-        // One buffer for the whole write; the sectors share it.
-        let mut bytes = BytesMut::with_capacity((head + length).next_multiple_of(SECTOR_BYTES as usize));
-        bytes.extend_from_slice(&self.sector(first)[..head]);
-        chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));
-        let tail = bytes.len() % SECTOR_BYTES as usize;
-        if tail > 0 {
-            let last = first + bytes.len() as u64 / SECTOR_BYTES;
-            bytes.extend_from_slice(&self.sector(last)[tail..]);
+        let (end, sector_bytes) = (head + length, SECTOR_BYTES as usize);
+        // Most of a small batch is padding: its whole sectors need no buffer.
+        let is_padding = |chunk: &&Bytes| end.is_multiple_of(sector_bytes) && BLANK.starts_with(chunk);
+        let padding = chunks.last().filter(is_padding).map_or(0, |chunk| chunk.len() / sector_bytes * sector_bytes);
+        // One buffer for all the rest; the sectors share it.
+        let mut bytes = Vec::with_capacity((end - padding).next_multiple_of(sector_bytes));
+        if head > 0 {
+            bytes.extend_from_slice(&self.sector(first)[..head]);
         }
-        let bytes = bytes.freeze();
-        let sectors = (bytes.len() as u64 / SECTOR_BYTES).min(sectors_max);
-        for at in 0..sectors {
-            let from = (at * SECTOR_BYTES) as usize;
-            // Most of a small batch is padding, which needs no share of the buffer.
-            let bytes = match &bytes[from..from + SECTOR_BYTES as usize] {
-                blank if *blank == ZEROS => Bytes::from_static(&ZEROS),
-                written => bytes.slice_ref(written),
-            };
+        for chunk in chunks {
+            bytes.extend_from_slice(&chunk[..chunk.len().min(end - padding - bytes.len())]);
+        }
+        if !end.is_multiple_of(sector_bytes) {
+            bytes.extend_from_slice(&self.sector(first + end as u64 / SECTOR_BYTES)[end % sector_bytes..]);
+        }
+        let mut rest = Bytes::from(bytes);
+        for at in 0..(end.div_ceil(sector_bytes) as u64).min(sectors_max) {
+            let bytes = if rest.is_empty() { Bytes::from_static(&ZEROS) } else { rest.split_to(sector_bytes) };
             self.cache.put(first + at, Cached { bytes, dirty: true });
         }
     }
@@ -497,7 +497,10 @@ impl Segment {
 fn persist(platter: &mut BTreeMap<u64, Bytes>, sector: u64, bytes: Bytes) {
     // Zeros are what a missing sector reads as. Those that were written as padding are known by their place.
     if bytes.as_ptr() == ZEROS.as_ptr() || bytes[..] == ZEROS {
-        platter.remove(&sector);
+        // A log is written at its end, which is found without a search.
+        if platter.last_key_value().is_some_and(|(last, _)| sector <= *last) {
+            platter.remove(&sector);
+        }
     } else {
         platter.insert(sector, bytes);
     }

@@ -120,7 +120,7 @@ impl SimTree {
 
     fn flush(&mut self, count: usize) {
         for batch in self.since.drain(..count) {
-            self.flushed.change((*batch).clone());
+            self.flushed.change(batch.into_inner());
         }
     }
 }
