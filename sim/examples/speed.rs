@@ -83,6 +83,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
         waiting_bytes_max: 256 << 20,
         repair: 0,
         election: 0,
+        voters_max: 5,
         lease: 0,
         probe: 0,
         value_bytes_max: 8 << 10,

@@ -3,11 +3,14 @@
 //! A fault that is switched on and never matters tests nothing; a sweep says so. Rare branches report themselves as
 //! marks, and are counted here too: those of the core ([`quorate_core::marks`]) and a few of the simulator's own. Since
 //! all of them are known beforehand, a sweep can say which were never taken.
+//!
+//! A few thousand seeds take every branch, and bugs stay hidden all the same. So it is also counted in which *situations* each was
+//! taken: while which kind of fault was in progress, and by a node in which role. That number goes on growing.
 
 use crate::oracle::DECEIVED;
 use crate::plan::{DrawOptions, Scenario};
 use quorate_core::marks::MARKS;
-use quorate_traces::{FaultKind, Plan};
+use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -42,11 +45,56 @@ pub struct Count {
     pub mattered: u64,
 }
 
+/// What a node is to the others.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Role {
+    /// It leads the configuration log.
+    Leader,
+    Member,
+    /// It does not count: not yet, or no more.
+    Outsider,
+}
+
+/// Kinds of faults, a bit for each.
+type Kinds = u64;
+const _: () = assert!(FaultKind::ALL.len() <= Kinds::BITS as usize);
+
+/// Faults that have begun, and until when each is in progress.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct InProgress(Vec<(Kinds, u64)>);
+
+impl InProgress {
+    /// Clocks may be wrong from the beginning.
+    pub(crate) fn of(plan: &Plan) -> Self {
+        let is_skewed = plan.shape.clocks.iter().any(|clock| clock.skew != 0);
+        Self(is_skewed.then_some((1 << FaultKind::ClockSkew as u32, u64::MAX)).into_iter().collect())
+    }
+
+    /// What has no end of its own lasts while its node is down, and for the time of one request.
+    pub(crate) fn begin(&mut self, mut fault: Fault, now: u64, request: u64) {
+        let down = fault.down_mut().map_or(0, |down| *down);
+        let until = fault.until().unwrap_or(now.saturating_add(down).saturating_add(request));
+        self.0.retain(|(_, until)| now < *until);
+        self.0.push((1 << fault.kind() as u32, until));
+    }
+
+    pub(crate) fn at(&self, now: u64) -> Kinds {
+        self.0.iter().filter(|(_, until)| now < *until).fold(0, |kinds, (kind, _)| kinds | kind)
+    }
+}
+
+/// How often a mark was reached, and under which kinds of faults in each role.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Reach {
+    times: u64,
+    under: [Kinds; 3],
+}
+
 /// The counts of a run, or of many together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     counts: Vec<Count>,
-    marks: BTreeMap<Cow<'static, str>, u64>,
+    marks: BTreeMap<Cow<'static, str>, Reach>,
 }
 
 impl Default for Audit {
@@ -80,7 +128,13 @@ impl Audit {
     }
 
     pub(crate) fn mark(&mut self, mark: Cow<'static, str>) {
-        *self.marks.entry(mark).or_default() += 1;
+        self.marks.entry(mark).or_default().times += 1;
+    }
+
+    pub(crate) fn mark_under(&mut self, mark: Cow<'static, str>, role: Role, faults: Kinds) {
+        let reach = self.marks.entry(mark).or_default();
+        reach.times += 1;
+        reach.under[role as usize] |= faults;
     }
 
     /// Adds another run's counts.
@@ -90,8 +144,10 @@ impl Audit {
             mine.fired += theirs.fired;
             mine.mattered += theirs.mattered;
         }
-        for (mark, count) in &other.marks {
-            *self.marks.entry(mark.clone()).or_default() += count;
+        for (mark, theirs) in &other.marks {
+            let mine = self.marks.entry(mark.clone()).or_default();
+            mine.times += theirs.times;
+            mine.under.iter_mut().zip(theirs.under).for_each(|(mine, theirs)| *mine |= theirs);
         }
     }
 
@@ -107,7 +163,14 @@ impl Audit {
 
     /// The marks reached, by name.
     pub fn marks(&self) -> BTreeMap<&str, u64> {
-        self.marks.iter().map(|(mark, count)| (&**mark, *count)).collect()
+        self.marks.iter().map(|(mark, reach)| (&**mark, reach.times)).collect()
+    }
+
+    /// In how many situations each mark was reached: pairs of a kind of fault in progress and the role of the node (it leads, is
+    /// another member, or does not count). The simulator's own marks have none.
+    pub fn situations(&self) -> BTreeMap<&str, u64> {
+        let count = |reach: &Reach| reach.under.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
+        self.marks.iter().map(|(mark, reach)| (&**mark, count(reach))).collect()
     }
 
     /// Every mark that there is, in the order of its table.
@@ -171,6 +234,22 @@ mod tests {
         let mut audit = Audit::default();
         (0..3).for_each(|seed| audit.add(&crate::run(&draw(seed, &DrawOptions::default())).audit));
         assert!(audit.uncovered(&DrawOptions::default()).len() > 10);
+    }
+
+    #[test]
+    fn a_situation_counts_once_and_only_while_its_fault_is_in_progress() {
+        let mut faults = InProgress::default();
+        faults.begin(Fault::Loss { per_million: 1, until: 50 }, 10, 100);
+        faults.begin(Fault::ClockStep { n: quorate_core::id::NodeId(1), by: 1 }, 20, 100);
+        let of = |role, at| {
+            let mut audit = Audit::default();
+            audit.mark_under("m".into(), role, faults.at(at));
+            audit
+        };
+        assert_eq!([49, 50, 120].map(|at| of(Role::Member, at).situations()["m"]), [2, 1, 0]);
+        let mut all = of(Role::Member, 49);
+        [of(Role::Member, 50), of(Role::Leader, 50)].iter().for_each(|other| all.add(other));
+        assert_eq!((all.marks()["m"], all.situations()["m"]), (3, 3));
     }
 
     fn sources(folder: &std::path::Path) -> String {

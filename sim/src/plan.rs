@@ -14,6 +14,7 @@ mod aged;
 mod chains;
 mod cut_off;
 mod ends;
+mod gossip;
 mod hints;
 mod load;
 mod regions;
@@ -54,6 +55,8 @@ pub enum Scenario {
     Hints,
     /// The cluster falls apart into two sides, and each serves whom it can.
     CutOff,
+    /// Members are away one at a time, and the others have to find that out in time.
+    Gossip,
     /// Whoever leads the configuration log is cut off, stopped or killed, and there is always something to decide.
     Elections,
     /// Keys that chains keep, which lose their members and get them back.
@@ -64,7 +67,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All of them.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Default,
         Self::UnsafeQuorum,
         Self::Quiet,
@@ -76,6 +79,7 @@ impl Scenario {
         Self::Siblings,
         Self::Hints,
         Self::CutOff,
+        Self::Gossip,
         Self::Elections,
         Self::Chains,
         Self::SlowClock,
@@ -95,6 +99,7 @@ impl Scenario {
             Self::Siblings => "siblings",
             Self::Hints => "hints",
             Self::CutOff => "cut-off",
+            Self::Gossip => "gossip",
             Self::Elections => "elections",
             Self::Chains => "chains",
             Self::SlowClock => "slow-clock",
@@ -117,6 +122,7 @@ impl Scenario {
                 "homes are cut off again and again; others stand in for them, and what was missed is brought"
             }
             Self::CutOff => "two sides that do not hear each other: each serves whom it can, within a second",
+            Self::Gossip => "members are cut off, pause and die: all miss the dead in time, and nobody who is there",
             Self::Elections => "3 to 7 voters lose their leader again and again while changes are decided",
             Self::Chains => "chains that order updates lose members and get them back; clients compare and set",
             Self::SlowClock => "a clock far slower than leases allow: fails on purpose; holds with --set leases=off",
@@ -179,6 +185,7 @@ impl Scenario {
             Self::UnsafeQuorum => matches!(kind, K::Partition | K::Loss | K::SlowLink),
             Self::Quiet | Self::SlowClock => false,
             Self::Hints | Self::CutOff => network,
+            Self::Gossip => gossip::FAULTS.contains(&kind),
             Self::Network => network || matches!(kind, K::ClientGone | K::ClientRetry | K::ClockSkew),
             Self::ReplaceHome | Self::Elections => !matches!(kind, K::Lying | K::Misdirect),
             Self::OneClock => (network || disk) && !matches!(kind, K::Lying | K::Misdirect),
@@ -258,6 +265,7 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     hints::cut(&mut plan, cuts);
     load::draw(&mut plan, &mut Stream::new(seed, Purpose::Load, 0));
     cut_off::draw(options, &mut plan, &mut Stream::new(seed, Purpose::CutOff, 0));
+    gossip::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Gossip, 0));
     chains::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
     aged::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 0));
     plan

@@ -55,6 +55,8 @@ pub(crate) enum Purpose {
     Chains = 19,
     /// Drawing plans: how much nodes take in at a time.
     Load = 20,
+    /// Drawing plans: members that are away one at a time.
+    Gossip = 21,
 }
 
 /// A stream of chance.

@@ -177,6 +177,9 @@ pub struct Patience {
     /// How long a voter waits at least for a leader before it stands for election; 0 where nobody votes.
     #[serde(default)]
     pub election: u64,
+    /// How many members vote at most.
+    #[serde(default = "voters_max", skip_serializing_if = "is_usual_voters_max")]
+    pub voters_max: u8,
     /// How often a node asks another one whether it is there; never, if 0.
     #[serde(default)]
     pub probe: u64,
@@ -210,6 +213,15 @@ const fn hint_age_max() -> u64 {
 /// Likewise.
 const fn hint_window_bytes() -> u32 {
     256 << 10
+}
+
+/// Likewise.
+const fn voters_max() -> u8 {
+    5
+}
+
+fn is_usual_voters_max(voters: &u8) -> bool {
+    *voters == voters_max()
 }
 
 /// How long something takes.

@@ -177,6 +177,27 @@ fn who_was_away_for_longer_than_entries_are_kept_learns_what_they_have_made_of_t
     }
 }
 
+/// Section 7 of the Raft paper.
+#[test]
+fn what_stands_behind_a_snapshot_goes_where_it_is_of_another_leader() {
+    let mut cluster = Cluster::deciding(3);
+    cluster.run_for(SECOND);
+    let deposed = leader(&cluster, &[1, 2, 3]);
+    let rest = others(&[1, 2, 3], deposed);
+    cluster.cut(&[deposed], &rest);
+    (20..30).for_each(|id| cluster.propose(deposed, &admitting(id, "of nobody")));
+    cluster.run_for(SECOND + SECOND);
+    let decided = state(&cluster, rest[0]).clone();
+    let behind = |cluster: &Cluster| {
+        let facts = quorate_core::store::facts(&cluster.hosts[&deposed].disk).unwrap();
+        facts.entries.range(decided.epoch().next()..).count()
+    };
+    assert!(behind(&cluster) > 0, "it has written more than the others have decided");
+    let (read, rows) = (decided.last_read(), decided.rows().all().collect());
+    cluster.say(rest[0], deposed, Body::ConfigLog(ConfigLogMessage::State { read, rows }));
+    assert_eq!((state(&cluster, deposed), behind(&cluster)), (&decided, 0));
+}
+
 #[test]
 fn a_vote_and_what_was_acknowledged_survive_any_crash() {
     // Storage of one voter ends late: it says nothing that is not on its disk, and the others go on without it.

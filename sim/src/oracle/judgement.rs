@@ -84,8 +84,16 @@ properties! {
     NoStorm "no-storm" disks,
     /// A cluster that has nothing to do sends no more than it must.
     TrafficAtRest "traffic-at-rest" disks,
-    /// Whoever is there is seen by all members, and asked often enough to be missed soon.
-    MembersSeen "members-seen" disks,
+    /// A member that has died is given up by all others within a bound.
+    DetectionBound "detection-bound" disks,
+    /// Nobody takes a member for gone that has been there for long, and what was refuted is never said again.
+    NoFlapping "no-flapping" disks,
+    /// A new copy counts only once it holds all that its sources held when it was made.
+    WholeCopies "whole-copies" disks,
+    /// No node takes in what it does not keep, and what has ended or moved away leaves its disk.
+    NoLeftovers "no-leftovers" disks,
+    /// A voter that has answered a leader gives no vote while that one's leases may last.
+    VotesWait "votes-wait" always,
     /// What homes have missed is brought to them no faster than they have said.
     PacedRepair "paced-repair" always,
     /// No node takes in more writes at a time than it has room for.

@@ -21,7 +21,10 @@
 //! | load.rs | G1: no node takes in more writes at a time than it has room for |
 //! | pace.rs | C4: what homes have missed is brought no faster than they have said |
 //! | traffic.rs | F4: no storm after everything was healed, and little is sent by who has nothing to do |
-//! | presence.rs | E7: who is there is seen, and asked often enough to be missed in time |
+//! | presence.rs | E7: the dead are missed in time, and nobody who is there |
+//! | copies.rs | E6: a new copy counts once it holds what its sources held |
+//! | leftovers.rs | E4, E5: nothing is taken in or kept that belongs elsewhere, or has ended |
+//! | votes.rs | D5: no vote while a leader counts on the voter |
 //! | order.rs | D6, E1: one order of changes of the cluster, one leader for each term |
 //! | values.rs | no value that nobody wrote, no write both failed and visible; B6: what a home shows never goes back |
 //! | linear.rs | B1: histories of linearizable keys have an order |
@@ -33,6 +36,7 @@ mod answers;
 mod available;
 mod chains;
 mod clocks;
+mod copies;
 mod dots;
 mod durable;
 mod ends;
@@ -40,24 +44,26 @@ mod epochs;
 mod honest;
 mod judgement;
 mod ledger;
+mod leftovers;
 mod linear;
 mod load;
 mod monotonic;
 mod order;
 mod pace;
-mod presence;
+pub(crate) mod presence;
 mod quorums;
 mod regions;
 mod seen;
 mod siblings;
 mod traffic;
 mod values;
+mod votes;
 
 pub(crate) use epochs::tells_of_epochs;
 pub(crate) use judgement::{Broken, node_name};
 pub use judgement::{DECEIVED, Property, Violation};
+pub(crate) use leftovers::Leftover;
 pub(crate) use linear::judge as judge_linearizable;
-pub(crate) use presence::WATCHED;
 pub(crate) use seen::{Seen, Written};
 pub(crate) use traffic::Sent;
 
@@ -69,6 +75,7 @@ use answers::Answers;
 use available::Available;
 use chains::Chains;
 use clocks::Clocks;
+use copies::Copies;
 use dots::Dots;
 use durable::Durable;
 use ends::Ends;
@@ -81,8 +88,9 @@ use monotonic::Monotonic;
 use order::Order;
 use pace::Pace;
 use presence::Presence;
+use quorate_core::cluster::ClusterState;
 use quorate_core::effect::{ClientResponse, Outcome, PhaseKind};
-use quorate_core::keyspace::{Need, Versions};
+use quorate_core::keyspace::{Need, Regional, Versions};
 use quorate_core::version::{Hlc, Record, Summary, Version};
 use quorate_traces::{Do, Lasts, Plan, Shape};
 use quorums::Quorums;
@@ -92,6 +100,7 @@ use siblings::Siblings;
 use std::collections::BTreeMap;
 use traffic::Traffic;
 use values::Values;
+use votes::Votes;
 
 /// All the oracles, and what they need to know of operations.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -116,6 +125,8 @@ pub(crate) struct Oracles {
     pace: Pace,
     traffic: Traffic,
     presence: Presence,
+    copies: Copies,
+    votes: Votes,
     answers: Answers,
     values: Values,
     honest: Honest,
@@ -200,7 +211,9 @@ impl Oracles {
             load: Load::new(patience.waiting_bytes_max),
             pace: Pace::new(patience.hint_window_bytes),
             traffic: Traffic::new(nodes, keys, cluster, patience),
-            presence: Presence::new(nodes, patience.probe),
+            presence: Presence::of(plan),
+            copies: Copies::new(patience.election > 0),
+            votes: Votes::new(patience.election),
             answers: Answers::new(nodes, ops, plan.shape.counters_from),
             values: Values::new(nodes, keys),
             honest: Honest::new(founders, nodes),
@@ -319,7 +332,9 @@ impl Oracles {
                 docket.enter(None, None, self.answers.taken_over(node, once));
                 self.requested(keys, (node, counter));
             }
-            Seen::Answered { node, call, response } => self.answered(keys, (node, call), response, docket),
+            Seen::Answered { node, call, response, cluster } => {
+                self.answered(keys, (node, call), response, cluster, docket)
+            }
             Seen::AnsweredForEpochs { node, call, outcome } => {
                 docket.enter(None, self.answers.op_of_call(call), epochs::answered_for_them(node, outcome));
             }
@@ -373,6 +388,7 @@ impl Oracles {
                 });
                 ledger.harmed(node, homes, durable);
                 self.honest.harmed(node);
+                self.copies.harmed(node);
                 self.forget_single_copies(keys, node);
             }
             Seen::Damaged { node, key } => self.values.damaged(node, key),
@@ -400,10 +416,7 @@ impl Oracles {
             Seen::NotOpened { node, why } => docket.enter(None, None, self.honest.not_opened(node, &why)),
 
             Seen::Placed { key, old, new } => self.placed(keys, key, old, new),
-            Seen::Configured { node, cluster } => {
-                self.chains.configured(cluster);
-                docket.enter(None, None, self.order.configured(node, cluster));
-            }
+            Seen::Configured { node, cluster } => self.configured(keys, node, cluster, docket),
             Seen::AnsweredAlone { node, place } => docket.enter(None, None, self.chains.answers_alone(node, place)),
             Seen::Lacks { node, member, place } => docket.enter(None, None, self.chains.lacks(node, member, place)),
             Seen::Serves { node, key, held } => {
@@ -413,6 +426,21 @@ impl Oracles {
             Seen::Leads { node, generation, term } => {
                 docket.enter(None, None, self.order.leads(node, generation, term))
             }
+            Seen::Voter { node, at, beat, said } => docket.enter(None, None, self.votes.says(node, at, beat, said)),
+            Seen::Strays { node, key } => docket.enter(key, None, leftovers::strays(node)),
+
+            Seen::Finds { at, by, node, is_gone } => {
+                docket.enter(None, None, self.presence.finds(at, by, node, is_gone))
+            }
+            Seen::Gossips { by, rumours } => docket.enter(None, None, self.presence.says(by, rumours)),
+            Seen::Time { at } => docket.enter(None, None, self.presence.at(at)),
+            Seen::Unplanned => {
+                // Both know from the plan that nothing else goes wrong.
+                self.presence.unplanned();
+                self.available = Available::default();
+                self.ops.iter_mut().for_each(|asked| asked.must_serve = false);
+            }
+
             Seen::WrongFrame { why } => docket.enter(None, None, broken(Property::SoundFrames, why)),
             Seen::RanOut { why } => docket.enter(None, None, broken(Property::Liveness, why)),
             Seen::Sums { node, says, holds } if says != holds => {
@@ -437,8 +465,9 @@ impl Oracles {
             Seen::Rested { span, sent, refilled } => {
                 docket.enter(None, None, self.traffic.rested(span, sent, refilled))
             }
-            Seen::Watched { span, sent, missed } => {
-                docket.enter(None, None, self.presence.watched(span, sent, missed));
+            Seen::Stays(leftover) => {
+                let (key, judgement) = leftovers::stays(leftover);
+                docket.enter(key, None, judgement);
             }
             Seen::Drained { key, held, all } => {
                 let (arrived, op) = self.ledger.arrived(key, held, all);
@@ -564,7 +593,14 @@ impl Oracles {
         judgement.map_err(|broken| Broken { other: (0..self.ops.len() as u32).find(wrote), ..broken })
     }
 
-    fn answered(&mut self, keys: &Keys, (node, call): (usize, usize), response: &ClientResponse, docket: &mut Docket) {
+    fn answered(
+        &mut self,
+        keys: &Keys,
+        (node, call): (usize, usize),
+        response: &ClientResponse,
+        cluster: Option<&ClusterState>,
+        docket: &mut Docket,
+    ) {
         let op = self.answers.op_of_call(call);
         docket.enter(None, op, self.answers.answered(node, call));
         self.load.over(call);
@@ -572,6 +608,10 @@ impl Oracles {
         let &ClientResponse { version, hints, .. } = response;
         docket.enter(self.ops[op as usize].key as usize, op, self.is_on_time(keys, node, op, response));
         let Asked { key, must_serve, calls, bound, .. } = self.ops[op as usize];
+        if hints > 0 && !keys[key as usize].space.sloppy {
+            let words = format!("others stood in for {hints} homes in a keyspace that is strict");
+            docket.enter(key as usize, op, broken(Property::DurableAck, words));
+        }
         let is_overtaken = response.outcome == Outcome::Unknown && self.available.is_overtaken(key as usize, bound);
         if must_serve && calls == 1 && !is_overtaken {
             docket.enter(self.ops[op as usize].key as usize, op, Available::answered(node, &response.outcome));
@@ -611,7 +651,17 @@ impl Oracles {
         docket.enter(key, op, self.durable.acknowledged(key, self.homes_of(keys, key), &write, (needed, hints)));
         let moved = self.moved.get(&key);
         if (calls, hints, moved) == (1, 0, None) {
-            docket.enter(key, op, self.regions.acknowledged((key, &keys[key]), need, via, &write, &self.durable));
+            docket.enter(key, op, self.regions.acknowledged((key, founding), need, via, &write, &self.durable));
+        } else if (calls, hints, need, version.dot.actor.node)
+            == (1, 0, Need::Regional(Regional::EachQuorum), node_name(node))
+        {
+            // A phase begins anew with each change, so its homes are those of now; but not where another node coordinates.
+            let (group, partition) = keys[key].place;
+            let config = cluster.expect("whoever stores is a member").partition_config(group, partition);
+            for side in [config.old, config.new] {
+                let homes: Vec<u32> = side.iter().map(|home| home.node.0 - 1).collect();
+                docket.enter(key, op, self.regions.acknowledged((key, &homes), need, via, &write, &self.durable));
+            }
         }
         let homes = moved.map_or(founding, |moved| &moved.homes);
         self.ledger.acknowledged(key, homes, &self.durable, write, (op, hints));
@@ -696,6 +746,19 @@ impl Oracles {
         }
     }
 
+    fn configured(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, docket: &mut Docket) {
+        self.chains.configured(cluster);
+        docket.enter(None, None, self.order.configured(node, cluster));
+        if !self.copies.is_news(cluster.epoch()) {
+            return;
+        }
+        for (key, facts) in keys.iter().enumerate().filter(|(_, facts)| !facts.is_chained()) {
+            let replicas = cluster.replicas(facts.place.0, facts.place.1);
+            let is_sound = |node| !self.honest.is_harmed(node);
+            docket.enter(key, None, self.copies.placed((key, facts), replicas, &self.durable, is_sound));
+        }
+    }
+
     /// The homes of a key are others from now on, or will be.
     fn placed(&mut self, keys: &Keys, key: usize, old: Vec<u32>, new: Vec<u32>) {
         let founding = || Moved { homes: keys[key].homes.clone(), sets: Vec::new() };
@@ -763,6 +826,7 @@ impl Oracles {
     fn started(&mut self, node: usize, recovered: bool) {
         self.answers.booted(node);
         self.load.booted(node);
+        self.presence.booted(node);
         self.quorums.booted(node);
         self.clocks.booted(node);
         if self.honest.is_harmed(node) {
@@ -791,6 +855,11 @@ impl Oracles {
             self.is_deceived && matches!(held.first(), Some((_, Some(Record::Siblings(_))))) && is_replaced()
         };
         Ledger::converged(held, |version| self.dots.is_doubled(key, version) || has_forgotten(version))
+    }
+
+    /// Somebody who takes another for gone, and whom.
+    pub(crate) fn missed(&self) -> Option<(usize, usize)> {
+        self.presence.missed()
     }
 
     /// Whether homes hold the same of a key.

@@ -1,8 +1,8 @@
 //! F1 and F3: a quorum of a region's homes finds what another quorum of that region has acknowledged or shown, and what a
 //! quorum of every region has acknowledged each of them finds.
 //!
-//! Only while a key has the homes of its founding: what a move makes of a region's quorum is judged by the quorums of all
-//! homes.
+//! Reads only while a key has the homes of its founding. Of one that moves, what is acknowledged in each region must be so on both
+//! sides.
 
 use super::durable::Durable;
 use super::judgement::{Judgement, Property, broken, show};
@@ -26,9 +26,9 @@ impl Regions {
     }
 
     /// The homes that count, by region, of a request that `via` coordinates.
-    fn shares(&self, facts: &KeyFacts, level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
+    fn shares(&self, homes: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
         let mut shares: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-        for &home in &facts.homes {
+        for &home in homes {
             if !level.is_local() || home % self.count == via % self.count {
                 shares.entry(home % self.count).or_default().push(home);
             }
@@ -40,7 +40,7 @@ impl Regions {
     pub(crate) fn floor(&self, key: u32, facts: &KeyFacts, need: Need, via: u32) -> Summary {
         let mut floor = Summary::ABSENT;
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
-            for region in self.shares(facts, level, via).into_keys() {
+            for region in self.shares(&facts.homes, level, via).into_keys() {
                 self.settled.get(&(key, region)).into_iter().for_each(|known| floor.join(known));
             }
         }
@@ -50,7 +50,7 @@ impl Regions {
     /// A write was acknowledged, or a read returned.
     pub(crate) fn settled(&mut self, key: u32, facts: &KeyFacts, need: Need, via: u32, seen: &Summary) {
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
-            for region in self.shares(facts, level, via).into_keys() {
+            for region in self.shares(&facts.homes, level, via).into_keys() {
                 self.settled.entry((key, region)).or_default().join(seen);
             }
         }
@@ -59,14 +59,14 @@ impl Regions {
     /// A coordinator acknowledged a write: a quorum of each region that it asked has it on disk.
     pub(crate) fn acknowledged(
         &self,
-        (key, facts): (usize, &KeyFacts),
+        (key, homes): (usize, &[u32]),
         need: Need,
         via: u32,
         write: &Summary,
         durable: &Durable,
     ) -> Judgement {
         let Need::Regional(level) = need else { return Ok(()) };
-        for (region, homes) in self.shares(facts, level, via) {
+        for (region, homes) in self.shares(homes, level, via) {
             let needed = if level == Regional::LocalOne { 1 } else { homes.len() / 2 + 1 };
             let have = homes.iter().filter(|&&home| durable.ever_held(home as usize, key).covers(write)).count();
             if have < needed {
@@ -123,6 +123,6 @@ mod tests {
         assert_eq!(regions.floor(0, &facts, one, 1), Summary::ABSENT);
         assert!(Regions::returned(&seen(7), &seen(5)).is_err() && Regions::returned(&seen(7), &seen(8)).is_ok());
         let nothing = Durable::new(5, 1);
-        assert!(regions.acknowledged((0, &facts), each, 0, &seen(7), &nothing).is_err());
+        assert!(regions.acknowledged((0, &facts.homes), each, 0, &seen(7), &nothing).is_err());
     }
 }

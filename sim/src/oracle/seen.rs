@@ -1,5 +1,6 @@
 //! What happened, as oracles learn of it: they see this and nothing else of a run.
 
+use super::leftovers::Leftover;
 use super::traffic::Sent;
 use crate::history::OpRecord;
 use bytes::Bytes;
@@ -7,7 +8,9 @@ use quorate_core::cluster::ClusterState;
 use quorate_core::effect::{BlankReason, ClientResponse, Outcome, PhaseKind};
 use quorate_core::id::{Boot, GroupId, Incarnation, PartitionId, RequestId, Term};
 use quorate_core::keyspace::Need;
-use quorate_core::time::Now;
+use quorate_core::message::ConfigLogMessage;
+use quorate_core::presence::Rumour;
+use quorate_core::time::{Instant, Now};
 use quorate_core::version::{Actor, Hlc, Record, Summary, Version};
 use quorate_core::wal;
 use quorate_traces::Lasts;
@@ -51,8 +54,8 @@ pub(crate) enum Seen<'a> {
     Forwarded { node: usize, generation: u32, counter: u64, once: RequestId },
     /// A coordinator began a request for a write that another one forwards.
     TakenOver { node: usize, counter: u64, once: RequestId },
-    /// A node answers a call.
-    Answered { node: usize, call: usize, response: &'a ClientResponse },
+    /// A node answers a call, and acts under this cluster.
+    Answered { node: usize, call: usize, response: &'a ClientResponse, cluster: Option<&'a ClusterState> },
     /// A node answers a call in the turn in which a home has told it of another epoch.
     AnsweredForEpochs { node: usize, call: usize, outcome: &'a Outcome },
     /// A coordinator of this process chose a version for one of its requests.
@@ -124,6 +127,19 @@ pub(crate) enum Seen<'a> {
     Serves { node: usize, key: usize, held: u64 },
     /// A process of a node was elected.
     Leads { node: usize, generation: u32, term: Term },
+    /// A voter says something when its monotonic clock shows this; `beat` names the heartbeat that it has just heard.
+    Voter { node: usize, at: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
+    /// A node puts a record among its data, and is no home of its key.
+    Strays { node: usize, key: usize },
+
+    /// A member gives another up, or sees it again, at this true time.
+    Finds { at: u64, by: usize, node: usize, is_gone: bool },
+    /// A member passes on what it knows of who is there.
+    Gossips { by: usize, rumours: &'a [Rumour] },
+    /// True time has come so far.
+    Time { at: u64 },
+    /// Somebody leads the run into another future than that of its plan.
+    Unplanned,
 
     /// A message that arrived as it was sent was refused, or one that was damaged was not.
     WrongFrame { why: String },
@@ -143,8 +159,8 @@ pub(crate) enum Seen<'a> {
     /// Nothing was left to do for so long, and this was sent all the same.
     /// `refilled`: a disk was lost, an old one came back, or somebody joined, and others have brought it what it lacked.
     Rested { span: u64, sent: Sent, refilled: bool },
-    /// For so long all members were there, and asked each other so much; and who still takes whom for gone.
-    Watched { span: u64, sent: Sent, missed: Option<(usize, usize)> },
+    /// All has been at rest for long, and this is still there.
+    Stays(Leftover),
     /// The end, and nobody has read since everything was healed: what each counted home holds of a key.
     Unread { key: usize, held: &'a [(usize, Option<&'a Record>)] },
     /// The end: what each counted home holds of a key; whether all have to hold the same.

@@ -100,11 +100,6 @@ impl Sent {
     fn messages(self) -> u64 {
         self.others + self.brought.0 + self.talk.iter().sum::<u64>()
     }
-
-    /// Questions whether somebody is there, with their answers.
-    pub(super) fn of_membership(self) -> u64 {
-        self.talk[0]
-    }
 }
 
 impl Traffic {

@@ -22,6 +22,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         | Scenario::Quiet
         | Scenario::OneClock
         | Scenario::Unlimited
+        | Scenario::Gossip
         | Scenario::Elections
         | Scenario::Chains
         | Scenario::SlowClock => false,

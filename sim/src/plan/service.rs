@@ -15,6 +15,7 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
         | Scenario::Quiet
         | Scenario::Hints
         | Scenario::CutOff
+        | Scenario::Gossip
         | Scenario::Network
         | Scenario::Disk
         | Scenario::OneClock
@@ -82,4 +83,7 @@ fn decide(drawn: &mut Drawn, stream: &mut Stream) {
     let shape = &mut drawn.shape;
     shape.patience.election = stream.pick(&[10, 20, 40]) * drawn.step.max(1_000);
     shape.patience.probe = stream.pick(&[10, 30, 100]) * drawn.step.max(1_000);
+    if shape.cluster.nodes >= 7 && stream.one_in(2) {
+        shape.patience.voters_max = 7;
+    }
 }

@@ -99,6 +99,7 @@ fn cluster(options: &DrawOptions, stream: &mut Stream) -> Cluster {
         | Scenario::Siblings
         | Scenario::Hints
         | Scenario::CutOff
+        | Scenario::Gossip
         | Scenario::Elections
         | Scenario::Chains
         | Scenario::SlowClock
@@ -135,6 +136,7 @@ fn patience(step: u64, large_values: bool, stream: &mut Stream) -> Patience {
         hint_window_bytes: 256 << 10,
         repair: 0,
         election: 0,
+        voters_max: 5,
         probe: 0,
         lease: 0,
         client,

@@ -10,7 +10,7 @@ use quorate_traces::{Do, Plan};
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::Siblings => true,
-        Scenario::Hints | Scenario::CutOff => stream.one_in(2),
+        Scenario::Hints | Scenario::CutOff | Scenario::Gossip => stream.one_in(2),
         Scenario::Default | Scenario::ReplaceHome => stream.one_in(3),
         Scenario::UnsafeQuorum
         | Scenario::Quiet

@@ -4,7 +4,7 @@ use super::shape::Drawn;
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
-use quorate_core::message::Kind;
+use quorate_core::message::{HintKind, Kind};
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 
@@ -64,7 +64,7 @@ pub(super) fn draw(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream
         match stream.below(4) {
             0 | 1 => old_life(options, drawn, &field, plan, stream),
             2 => late_answers(options, drawn, &field, plan, stream),
-            _ => {}
+            _ => stalled_moves(options, &field, plan, stream),
         }
     }
     plan.faults.sort_by_key(|record| record.at);
@@ -83,6 +83,27 @@ fn old_life(options: &DrawOptions, drawn: &Drawn, field: &Field, plan: &mut Plan
     plan.faults.push(FaultRecord { at: from.min(at), fault: replay });
     plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: stream.decades(100, 5_000) } });
     plan.ops.iter_mut().filter(|_| !stream.one_in(4)).for_each(|op| op.via = n);
+}
+
+/// Moves that cannot end: no record that is brought arrives, while all other words do. One node is cut off before they begin, so that
+/// sources hold different things, and one hears late from then on, so that what is written meanwhile has to wait for it.
+fn stalled_moves(options: &DrawOptions, field: &Field, plan: &mut Plan, stream: &mut Stream) {
+    let kinds = [FaultKind::Filter, FaultKind::Partition, FaultKind::SlowLink];
+    let is_allowed = kinds.iter().all(|kind| options.allows(*kind)) && field.nodes.len() > 1;
+    let Some(service) = plan.shape.service.as_mut().filter(|service| service.proposes && is_allowed) else { return };
+    let (election, machines) = (plan.shape.patience.election, plan.shape.cluster.machines());
+    let (cut_at, at) = (field.from + 2 * election, field.to + 4 * election);
+    let until = at + 4 * (election + field.request);
+    let but = |one: NodeId| (1..=machines).map(NodeId).filter(|node| *node != one).collect();
+    let (apart, late) = (field.node(stream), NodeId(machines));
+    plan.faults = vec![
+        FaultRecord { at: cut_at, fault: Fault::Filter { kind: Kind::Hint(HintKind::Bring).name().to_owned(), until } },
+        FaultRecord { at: cut_at, fault: Fault::Partition { a: vec![apart], b: but(apart), until: at } },
+        FaultRecord { at, fault: Fault::SlowLink { from: but(late), to: vec![late], by: field.request / 8, until } },
+    ];
+    (service.at, plan.shape.phases.heal_at) = (at, until);
+    let count = plan.ops.len() as u64;
+    (0..).zip(&mut plan.ops).for_each(|(number, op)| op.at = cut_at + (until - cut_at) * number / count);
 }
 
 /// Answers to a question that has begun anew since: a node is cut off, misses what is written, and from the moment on at

@@ -9,7 +9,7 @@
 use super::moment::Moment;
 use crate::deed::{Deed, brief, names};
 use crate::keys::KeyFacts;
-use crate::oracle::Violation;
+use crate::oracle::{Seen, Violation};
 use crate::report::Report;
 use crate::run::{caught, finish};
 use crate::world::{Event, World};
@@ -261,6 +261,7 @@ impl Session {
     /// Another future: one more fault, not before now.
     pub fn add_fault(&mut self, record: FaultRecord) {
         let World { cx, faults, .. } = &mut *self.world;
+        cx.see(Seen::Unplanned);
         let at = record.at.max(cx.now);
         Arc::make_mut(&mut cx.plan).faults.push(FaultRecord { at, ..record });
         faults.schedule(cx, cx.plan.faults.len() - 1);
@@ -268,6 +269,7 @@ impl Session {
 
     /// Another future: one message that has not been sent yet fares otherwise.
     pub fn add_directive(&mut self, directive: Directive) {
+        self.world.cx.see(Seen::Unplanned);
         self.world.hosts.network.direct(&directive);
         Arc::make_mut(&mut self.world.cx.plan).directives.push(directive);
     }
@@ -280,6 +282,7 @@ impl Session {
     /// Another future: a message that is on its way, with all its copies, is lost or arrives later. False if it is not.
     pub(crate) fn take_flying(&mut self, message: &MessageName, later: Option<u64>) -> bool {
         let World { cx, hosts, .. } = &mut *self.world;
+        cx.see(Seen::Unplanned);
         let is_named = |event: &Event| matches!(event, Event::Deliver { name, .. } if name.public() == *message);
         let taken = cx.queue.extract(is_named);
         for (at, event) in &taken {
@@ -296,6 +299,7 @@ impl Session {
     pub fn heal(&mut self) {
         let World { cx, faults, hosts, phase, .. } = &mut *self.world;
         if !phase.is_healed() {
+            cx.see(Seen::Unplanned);
             phase.heal(cx, faults, hosts);
         }
     }

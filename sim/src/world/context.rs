@@ -6,7 +6,7 @@
 
 use super::event::{Event, Heard};
 use super::queue::Queue;
-use crate::audit::Audit;
+use crate::audit::{Audit, InProgress, Role};
 use crate::deed::Deed;
 use crate::history::OpRecord;
 use crate::keys::Keys;
@@ -34,6 +34,7 @@ pub(crate) struct Context {
     pub(crate) oracles: Oracles,
     pub(crate) violations: Vec<Violation>,
     pub(crate) audit: Audit,
+    pub(crate) in_progress: InProgress,
     /// What nodes said to clients and to the service during this event; empty between two.
     #[serde(skip)]
     pub(crate) said: Vec<Said>,
@@ -84,6 +85,7 @@ impl Context {
             keys,
             violations: Vec::new(),
             audit: Audit::of(plan),
+            in_progress: InProgress::of(plan),
             said: Vec::new(),
             deeds: None,
         }
@@ -181,5 +183,10 @@ impl Context {
 
     pub(crate) fn mark(&mut self, mark: impl Into<Cow<'static, str>>) {
         self.audit.mark(mark.into());
+    }
+
+    /// A node has taken a rare branch.
+    pub(crate) fn mark_by(&mut self, role: Role, mark: impl Into<Cow<'static, str>>) {
+        self.audit.mark_under(mark.into(), role, self.in_progress.at(self.now));
     }
 }

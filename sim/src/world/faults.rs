@@ -5,6 +5,7 @@ use super::event::Event;
 use super::host::{PendingCrash, Process};
 use super::hosts::Hosts;
 use super::links;
+use crate::audit::InProgress;
 use crate::oracle::Seen;
 use bytes::Bytes;
 use quorate_core::Input;
@@ -31,6 +32,7 @@ impl Faults {
     /// From here on nothing goes wrong any more, and what has is mended.
     pub(crate) fn heal(&mut self, cx: &mut Context, hosts: &mut Hosts) {
         self.are_over = true;
+        cx.in_progress = InProgress::default();
         hosts.heal(cx);
     }
 
@@ -185,6 +187,7 @@ impl Faults {
             }
         }
         cx.audit.fired(kind);
+        cx.in_progress.begin(fault, now, cx.plan.shape.patience.request);
     }
 
     pub(crate) fn finish(&mut self, cx: &mut Context, hosts: &mut Hosts, number: usize) {

@@ -57,7 +57,7 @@ pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
         repair_interval: micros(patience.repair),
         election_timeout: micros(patience.election),
         lease: micros(patience.lease),
-        voters_max: Config::default().voters_max,
+        voters_max: patience.voters_max,
         moves_max: MOVES_MAX,
         probe_interval: micros(patience.probe),
         local_health_max: Config::default().local_health_max,

@@ -8,12 +8,14 @@ use super::clock::HostClock;
 use super::disk::SimDisk;
 use super::event::Event;
 use super::tree::SimTree;
+use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
-use quorate_core::Node;
+use quorate_core::cluster::ClusterState;
 use quorate_core::config::{Config, Founding};
 use quorate_core::id::{Incarnation, LogPosition, NodeId};
 use quorate_core::store::{OpenError, Store};
 use quorate_core::wal::{self, Batch, DiskError, Prepare};
+use quorate_core::{Node, Standing};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -102,8 +104,6 @@ pub(crate) struct Acquaintance {
     pub(super) quiet: u8,
     /// When the process was told last what the wall there shows, and how far that was ahead then.
     pub(super) told: Option<(u64, i64)>,
-    /// The members have found out that it is gone.
-    pub(super) is_missed: bool,
 }
 
 /// A crash that waits for its moment.
@@ -169,6 +169,20 @@ impl Host {
         match &mut self.process {
             Process::Up(running) => Some(running),
             Process::Down { .. } => None,
+        }
+    }
+
+    /// What its node acts under, if one runs and has a life.
+    pub(crate) fn cluster(&self) -> Option<&ClusterState> {
+        self.running()?.node.cluster()
+    }
+
+    /// What its node is to the others just now.
+    pub(crate) fn role(&self) -> Role {
+        match self.running().map(|running| &running.node) {
+            Some(node) if node.leader().1 == Some(self.id) => Role::Leader,
+            Some(node) if node.standing() == Standing::Member => Role::Member,
+            Some(_) | None => Role::Outsider,
         }
     }
 

@@ -157,13 +157,13 @@ impl Hosts {
     }
 
     fn is_chain(&self, home: usize, range: RowRange) -> bool {
-        let cluster = self.all[home].running().and_then(|running| running.node.cluster());
+        let cluster = self.all[home].cluster();
         cluster.is_some_and(|cluster| cluster.is_chain(range.group))
     }
 
     /// Up to which change a node that runs has come; absent too for one that is told nothing.
     pub(crate) fn epoch(&self, node: usize) -> Option<Epoch> {
-        self.all[node].running()?.node.cluster().map(|cluster| cluster.epoch())
+        self.all[node].cluster().map(|cluster| cluster.epoch())
     }
 
     /// Who leads the configuration log, by its own word and in the latest election.

@@ -23,6 +23,7 @@
 //! | faults.rs, links.rs | what each record of the schedule does, to machines and to links |
 //! | clients.rs | who asks what, and what they make of the answers |
 //! | service.rs | the configuration service: who is let in, which homes are replaced, who is told when |
+//! | leftovers.rs | what has to go by itself in a cluster at rest |
 //! | phases.rs | everything may go wrong; then everything is healed and must come to rest |
 //! | mod.rs | the loop |
 
@@ -36,6 +37,7 @@ mod faults;
 mod founding;
 mod host;
 mod hosts;
+mod leftovers;
 mod links;
 pub(crate) mod network;
 mod phases;

@@ -25,9 +25,10 @@ use super::context::Context;
 use super::event::Event;
 use super::faults::Faults;
 use super::hosts::Hosts;
+use super::leftovers;
 use super::service::Service;
 use crate::history::Ending;
-use crate::oracle::{Seen, Sent, WATCHED, node_name};
+use crate::oracle::{Seen, Sent, node_name};
 use quorate_core::Standing;
 use quorate_core::id::{Epoch, NodeId};
 use quorate_core::keyspace::{Levels, Versions};
@@ -55,8 +56,6 @@ const SMALL_BYTES: usize = 512;
 /// In one of so many runs it is looked at what a cluster sends that has nothing to do, for so long.
 const REST_IN: u64 = 4;
 const REST: u64 = 1_000_000;
-/// And in one of so many it is looked at whether members see each other: for so many times as long as one asks another.
-const WATCHED_IN: u64 = 32;
 
 /// After these a copy may be brought from others what it lacks, whenever that is found out.
 const LOSES_COPIES: [FaultKind; 6] =
@@ -84,7 +83,9 @@ pub(crate) enum Phase {
     /// Nothing changes any more: homes that are asked to compare themselves have nothing to say to each other.
     Comparing { deadline: u64 },
     /// Nothing is left to do: what is sent until then is sent for ever.
-    Resting { deadline: u64, span: u64, until: u64, before: Sent, epoch: Option<Epoch> },
+    Resting { deadline: u64, until: u64, before: Sent, epoch: Option<Epoch> },
+    /// What nobody waits for goes by itself.
+    Tidying { deadline: u64, since: u64 },
     /// What is held has been judged, and each key is written once: the operations that do it.
     Serving { deadline: u64, writes: Vec<u32> },
     /// Over.
@@ -184,8 +185,8 @@ impl Phase {
                     "homes had compared what they hold at rest",
                 );
             }
-            Self::Resting { deadline, span, until, before, epoch } if cx.now >= until => {
-                let (span, sent) = (cx.now + span - until, hosts.sent.since(before));
+            Self::Resting { deadline, until, before, epoch } if cx.now >= until => {
+                let (span, sent) = (cx.now + REST - until, hosts.sent.since(before));
                 // Partitions that move are something to do.
                 if latest_epoch(hosts) == epoch {
                     // Whoever joined last may have just been let in.
@@ -193,9 +194,9 @@ impl Phase {
                     let refilled = has_joined || LOSES_COPIES.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
                     cx.see(Seen::Rested { span, sent, refilled });
                 }
-                cx.see(Seen::Watched { span, sent, missed: hosts.missed() });
-                *self = serve(cx, clients, hosts, service, deadline);
+                *self = Self::Tidying { deadline, since: until - REST };
             }
+            Self::Tidying { deadline, since } => *self = tidy(cx, clients, hosts, service, deadline, since),
             Self::Serving { deadline, mut writes } => {
                 let again = |clients: &mut Clients, key, at| closing_write(cx, clients, hosts, service, key, at);
                 *self = match is_acknowledged(clients, &mut writes, again) {
@@ -403,13 +404,33 @@ fn level_of(cx: &Context, hosts: &Hosts, service: &Service, key: usize, usual: L
 /// Nothing is left to do. In some runs time passes like that.
 fn idle(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service, deadline: u64) -> Phase {
     let is_whole = (0..hosts.len()).all(|node| hosts.is_whole(node));
-    if cx.plan.shape.phases.live_within.is_none() || !cx.plan.shape.seed.is_multiple_of(REST_IN) || !is_whole {
+    if cx.plan.shape.phases.live_within.is_none() || !is_whole {
         return serve(cx, clients, hosts, service, deadline);
     }
-    let is_watched = cx.plan.shape.seed.is_multiple_of(WATCHED_IN);
-    let span = if is_watched { REST.max(WATCHED * cx.plan.shape.patience.probe) } else { REST };
-    let (deadline, until) = (deadline.saturating_add(span), cx.now + span);
-    Phase::Resting { deadline, span, until, before: hosts.sent, epoch: latest_epoch(hosts) }
+    if !cx.plan.shape.seed.is_multiple_of(REST_IN) {
+        return tidy(cx, clients, hosts, service, deadline, cx.now);
+    }
+    Phase::Resting { deadline, until: cx.now + REST, before: hosts.sent, epoch: latest_epoch(hosts) }
+}
+
+/// Waits until nothing is left over; the time of that is not the clients'.
+fn tidy(
+    cx: &mut Context,
+    clients: &mut Clients,
+    hosts: &mut Hosts,
+    service: &Service,
+    deadline: u64,
+    since: u64,
+) -> Phase {
+    // Whoever has left meanwhile is rightly missed, and clears nothing any more.
+    let is_whole = (0..hosts.len()).all(|node| hosts.is_whole(node));
+    let Some(leftover) = leftovers::first(cx, hosts, since).filter(|_| is_whole && !cx.oracles.is_deceived()) else {
+        return serve(cx, clients, hosts, service, deadline.saturating_add(cx.now - since));
+    };
+    if cx.now - since > REST + leftovers::gone_within(&cx.plan) {
+        cx.see(Seen::Stays(leftover));
+    }
+    Phase::Tidying { deadline, since }
 }
 
 fn latest_epoch(hosts: &Hosts) -> Option<Epoch> {

@@ -8,7 +8,7 @@ use crate::deed::{Deed, brief, request_of};
 use crate::oracle::Seen;
 use bytes::{Bytes, BytesMut};
 use quorate_core::id::NodeId;
-use quorate_core::message::{Body, HintMessage, IdentityMessage, Message, ReplicaRequest, Route};
+use quorate_core::message::{Body, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route};
 use quorate_core::{Input, wire};
 use quorate_traces::FaultKind;
 
@@ -23,6 +23,11 @@ impl Hosts {
         {
             let bytes = (key.bytes().len() + record.encoded_bytes()) as u64;
             cx.see(Seen::Brings { node, home: to as usize, number: *number, bytes });
+        }
+        if let Body::Membership(MembershipMessage::Ping { rumours, .. } | MembershipMessage::Ack { rumours, .. }) =
+            &message.body
+        {
+            cx.see(Seen::Gossips { by: node, rumours });
         }
         match (&mut self.witnesses, &message.body) {
             (Some(witnesses), Body::Identity(IdentityMessage::Introduce { nonce, .. })) => {

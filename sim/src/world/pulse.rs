@@ -43,6 +43,7 @@ impl Hosts {
 
     /// Every process looks at all other machines; `count` says how often they have done so.
     pub(crate) fn look_around(&mut self, cx: &mut Context, count: u32) {
+        cx.see(Seen::Time { at: cx.now });
         let nodes = self.len();
         for (node, peer) in (0..nodes).flat_map(|node| (0..nodes).map(move |peer| (node, peer))) {
             let hears = self.hear_each_other(node, peer);
@@ -83,22 +84,6 @@ impl Hosts {
     fn hear_each_other(&self, a: usize, b: usize) -> bool {
         let runs = |node: usize| self.all[node].running().is_some() && self.all[node].paused_until.is_none();
         runs(a) && runs(b) && !self.network.is_cut(a as u32, b as u32)
-    }
-
-    /// The members have found out that a machine is gone, or there again.
-    pub(super) fn misses(&mut self, node: usize, peer: NodeId, is_gone: bool) {
-        if let Some(peer) = self.acquaintance(node, peer.0 as usize - 1) {
-            peer.is_missed = is_gone;
-        }
-    }
-
-    /// Somebody who takes another for gone, and whom.
-    pub(super) fn missed(&self) -> Option<(usize, usize)> {
-        let missed = |node: usize| {
-            let peers = &self.all[node].running()?.acquaintances;
-            peers.iter().position(|peer| peer.is_missed).map(|peer| (node, peer))
-        };
-        (0..self.all.len()).find_map(missed)
     }
 
     fn acquaintance(&mut self, node: usize, peer: usize) -> Option<&mut Acquaintance> {

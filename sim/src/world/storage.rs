@@ -75,7 +75,8 @@ impl Hosts {
         if let Process::Up(running) = &mut host.process {
             let reached = running.store.take_reached();
             if !reached.is_empty() {
-                reached.words().for_each(|words| cx.mark(words));
+                let role = host.role();
+                reached.words().for_each(|words| cx.mark_by(role, words));
             }
         }
         for fault in host.disk.take_struck() {

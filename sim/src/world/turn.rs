@@ -8,17 +8,19 @@ use super::sums::sums_told;
 use super::tree::SimTree;
 use crate::deed::{Deed, in_full};
 use crate::digest::content_hash;
+use crate::keys::KeyFacts;
 use crate::oracle::{Seen, Written, tells_of_epochs};
+use quorate_core::cluster::ClusterState;
 use quorate_core::durable::{Done, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
 };
 use quorate_core::id::{CallId, Key, NodeId, StoreToken};
-use quorate_core::message::{Body, Message, RepairMessage};
+use quorate_core::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_core::row::{RowKind, RowValue};
 use quorate_core::several::Several;
-use quorate_core::time::Now;
+use quorate_core::time::{Instant, Now};
 use quorate_core::version::{Actor, Content, Record, Sibling, Stamped, Summary};
 use quorate_core::{Effect, Effects, Input, Standing};
 use quorate_traces::names::Blob;
@@ -50,7 +52,7 @@ impl Hosts {
         let mut effects = std::mem::take(&mut self.effects);
         let read = self.all[node].clock.read(cx.now);
         let told_of_epochs = tells_of_epochs(&input);
-        let compared = sums_told(&input);
+        let (compared, beat) = (sums_told(&input), beat_told(&input));
         let told_at = match &input {
             // Somebody who has left is told so, and heard no more.
             Input::Message { from, message } if !is_about_identity(message) && self.knows(node, *from) => {
@@ -85,6 +87,9 @@ impl Hosts {
             {
                 self.check_equal(cx, node, *asker, sums);
             }
+            if let Effect::Send { message: Message { body: Body::ConfigLog(said), .. }, .. } = &effect {
+                cx.see(Seen::Voter { node, at: read.monotonic, beat, said });
+            }
             self.perform(cx, node, effect, ended);
         }
         self.effects = effects;
@@ -108,8 +113,15 @@ impl Hosts {
 
     /// Whether another node is a member, as far as this one knows.
     fn knows(&self, node: usize, other: NodeId) -> bool {
-        let cluster = self.all[node].running().and_then(|running| running.node.cluster());
+        let cluster = self.all[node].cluster();
         cluster.is_some_and(|cluster| cluster.names(other))
+    }
+
+    /// Whether a node keeps a key, as far as it knows.
+    fn is_home(&self, node: usize, facts: &KeyFacts) -> bool {
+        let host = &self.all[node];
+        let cluster = host.cluster();
+        cluster.is_some_and(|cluster| cluster.replicas(facts.place.0, facts.place.1).home(host.id).is_some())
     }
 
     /// The cheap looks after each input.
@@ -132,7 +144,7 @@ impl Hosts {
                 }
                 self.send(cx, node, to, &message);
             }
-            Effect::Reply { call, response } => reply(cx, node, call, response),
+            Effect::Reply { call, response } => reply(cx, node, self.all[node].cluster(), call, response),
             Effect::Store { token, op } => self.store(cx, node, token, op, ended),
             Effect::Notice(notice) => self.notice(cx, node, notice),
         }
@@ -144,6 +156,11 @@ impl Hosts {
             StoreOp::Apply { steps } => {
                 for step in steps.iter() {
                     let written = written_key(cx, step);
+                    if let Some((key, _)) =
+                        written.as_ref().filter(|(key, _)| !self.is_home(node, &cx.keys[*key as usize]))
+                    {
+                        cx.see(Seen::Strays { node, key: *key as usize });
+                    }
                     keys.push(written.as_ref().map(|(key, _)| *key));
                     writes.extend(written);
                     writes.extend(kept_keys(cx, step));
@@ -208,7 +225,7 @@ impl Hosts {
 
     fn notice(&mut self, cx: &mut Context, node: usize, notice: Notice) {
         match notice {
-            Notice::Mark(mark) => cx.mark(mark),
+            Notice::Mark(mark) => cx.mark_by(self.all[node].role(), mark),
             Notice::Identity(notice) => {
                 if notice == IdentityNotice::Ready {
                     self.counts(cx, node);
@@ -224,8 +241,12 @@ impl Hosts {
             Notice::Clock(notice) => clock_notice(cx, &notice),
             // Marks tell of them.
             Notice::Hints(_) | Notice::Membership(MembershipNotice::Suspected { .. }) => {}
-            Notice::Membership(MembershipNotice::Down { node: peer }) => self.misses(node, peer, true),
-            Notice::Membership(MembershipNotice::Alive { node: peer }) => self.misses(node, peer, false),
+            Notice::Membership(
+                found @ (MembershipNotice::Down { node: peer } | MembershipNotice::Alive { node: peer }),
+            ) => {
+                let is_gone = matches!(found, MembershipNotice::Down { .. });
+                cx.see(Seen::Finds { at: cx.now, by: node, node: peer.0 as usize - 1, is_gone });
+            }
             Notice::Chain(ChainNotice::Begun { .. }) => {}
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
                 let words = if is_met { "gives it the place" } else { "finds another value, at the place" };
@@ -283,7 +304,7 @@ impl Hosts {
     fn configuration_notice(&self, cx: &mut Context, node: usize, notice: &ConfigurationNotice) {
         match *notice {
             ConfigurationNotice::Configured { epoch } => {
-                let cluster = self.all[node].running().and_then(|running| running.node.cluster());
+                let cluster = self.all[node].cluster();
                 let cluster = cluster.expect("it has just changed").settled();
                 cx.see(Seen::Configured { node, cluster: &cluster });
                 self.serves(cx, node, &cluster);
@@ -341,6 +362,13 @@ impl Hosts {
             cx.at(at, node, super::event::Event::Wake { node: node as u32, generation });
         }
     }
+}
+
+/// When a heartbeat of the configuration log was sent, by its leader's clock.
+fn beat_told(input: &Input) -> Option<Instant> {
+    let Input::Message { message, .. } = input else { return None };
+    let Body::ConfigLog(ConfigLogMessage::Heartbeat { sent, .. }) = message.body else { return None };
+    Some(sent)
 }
 
 fn is_about_identity(message: &Message) -> bool {
@@ -471,7 +499,7 @@ fn clock_notice(cx: &mut Context, notice: &ClockNotice) {
 }
 
 /// A node answers a call.
-fn reply(cx: &mut Context, node: usize, call: CallId, response: ClientResponse) {
+fn reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
     let number = call.sequence as usize;
     let op = cx.oracles.op_of_call(number);
     cx.tell(|_| {
@@ -481,7 +509,7 @@ fn reply(cx: &mut Context, node: usize, call: CallId, response: ClientResponse) 
         };
         Deed { op, ..Deed::by(node, format!("answers {}", said.join(", "))) }
     });
-    cx.see(Seen::Answered { node, call: number, response: &response });
+    cx.see(Seen::Answered { node, call: number, response: &response, cluster });
     if op.is_some() {
         cx.said.push(Said::Answer { call: number as u32, heard: Heard::Response(Box::new(response)) });
     }

@@ -130,7 +130,8 @@ fn faults(summary: &Summary) -> String {
 
 fn coverage(summary: &Summary) -> String {
     let known = quorate_sim::Audit::all_marks().count();
-    format!("{} of {known} rare branches", known - summary.audit.never_reached().len())
+    let situations = grouped(summary.audit.situations().values().sum());
+    format!("{} of {known} rare branches in {situations} situations", known - summary.audit.never_reached().len())
 }
 
 /// A line for each property, kind of fault and rare branch.
@@ -146,8 +147,11 @@ fn details(summary: &Summary) -> Vec<String> {
         format!("  fault     {:<14}{fired:>9} began {mattered:>9} mattered", kind.name())
     });
     let never = summary.audit.never_reached().into_iter().map(|mark| format!("  branch        never  {mark}"));
-    let marks = summary.audit.marks();
-    let marks = marks.iter().map(|(mark, count)| format!("  branch    {:>9}  {mark}", grouped(*count)));
+    let (marks, situations) = (summary.audit.marks(), summary.audit.situations());
+    let marks = marks.iter().map(|(mark, count)| match situations[mark] {
+        0 => format!("  branch    {:>9}  {mark}", grouped(*count)),
+        some => format!("  branch    {:>9}  {mark} ({})", grouped(*count), counted(some as usize, "situation")),
+    });
     properties.chain(faults).chain(never).chain(marks).collect()
 }
 
@@ -209,6 +213,7 @@ fn object(run: &Run, findings: &Findings<'_>) -> Value {
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered,
         "broken": broken(summary), "faults": faults, "marks": summary.audit.marks(),
+        "situations": summary.audit.situations(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
     })
 }

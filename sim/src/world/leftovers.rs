@@ -1,0 +1,41 @@
+//! What nobody waits for, and has to go all the same: values that have ended, copies that have moved away, and doubts of who is there.
+
+use super::clock::WALL_START;
+use super::context::Context;
+use super::hosts::Hosts;
+use crate::oracle::Leftover;
+use quorate_core::time::WallTime;
+use quorate_core::version::Hlc;
+use quorate_traces::{FaultKind, Plan};
+
+/// A node clears one partition in the time of a request. Where that is longer than this, in microseconds, no run waits for it.
+const REQUEST_MAX: u64 = 100_000;
+
+/// So long all of that may take in a cluster at rest, in microseconds.
+pub(super) fn gone_within(plan: &Plan) -> u64 {
+    let (cluster, patience) = (&plan.shape.cluster, &plan.shape.patience);
+    let places = u64::from(cluster.partitions) * cluster.keyspaces.len() as u64;
+    2 * (places * patience.request + patience.drift_max) + 200 * patience.probe
+}
+
+/// The first thing that is still there, of those that were to go at that time.
+pub(super) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option<Leftover> {
+    if let Some((by, node)) = cx.oracles.missed() {
+        return Some(Leftover::Missed { by, node });
+    }
+    // A node waits for an end by its monotonic clock: with a wall that was wrong, for too long.
+    let bent = [FaultKind::ClockSkew, FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift];
+    let are_true = bent.into_iter().all(|kind| cx.audit.of_kind(kind).fired == 0);
+    let (wall, is_brisk) =
+        (Hlc::of_wall(WallTime::from_micros(WALL_START + since)), cx.plan.shape.patience.request <= REQUEST_MAX);
+    let left = |node: usize, key: usize| {
+        let (host, facts) = (&hosts.all[node], &cx.keys[key]);
+        let record = host.tree().record(&facts.row()).filter(|_| !host.harmed)?;
+        let replicas = host.cluster()?.replicas(facts.place.0, facts.place.1);
+        match replicas.home(host.id) {
+            None => is_brisk.then_some(Leftover::Moved { node, key }),
+            Some(_) => (are_true && record.ends()? < wall).then_some(Leftover::Ended { node, key }),
+        }
+    };
+    (0..hosts.len()).find_map(|node| (0..cx.keys.len()).find_map(|key| left(node, key)))
+}
