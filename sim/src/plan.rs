@@ -227,14 +227,35 @@ impl DrawOptions {
     }
 }
 
-/// The plan of a seed. One default seed in twenty has one true clock for all nodes, so that what clocks promise across nodes
-/// is demanded too.
+/// Of a hundred default seeds so many are drawn as another scenario. Swarm alone seldom leaves a run calm enough for the oracles of
+/// hints and availability, or keeps voters and chains busy: a core that noted no hint at all lived through a thousand seeds.
+const MIXED_IN: [(Scenario, u64); 5] = [
+    (Scenario::Hints, 4),
+    (Scenario::CutOff, 5),
+    (Scenario::Elections, 2),
+    (Scenario::Chains, 3),
+    (Scenario::ReplaceHome, 2),
+];
+
+/// The plan of a seed.
 pub fn draw(seed: u64, options: &DrawOptions) -> Plan {
-    if options.scenario == Scenario::Default && Stream::new(seed, Purpose::OneClock, 0).one_in(20) {
-        let plan = draw_of(seed, &DrawOptions { scenario: Scenario::OneClock, ..options.clone() });
-        return Plan { scenario: options.scenario.name().to_owned(), ..plan };
+    let scenario = if options.scenario == Scenario::Default { mixed(seed, options) } else { options.scenario };
+    let plan = draw_of(seed, &DrawOptions { scenario, ..options.clone() });
+    Plan { scenario: options.scenario.name().to_owned(), ..plan }
+}
+
+/// As which scenario a default seed is drawn. One in twenty has one true clock for all nodes, so that what clocks promise across
+/// nodes is demanded too.
+fn mixed(seed: u64, options: &DrawOptions) -> Scenario {
+    let mut stream = Stream::new(seed, Purpose::Mix, 0);
+    if stream.one_in(20) {
+        return Scenario::OneClock;
     }
-    draw_of(seed, options)
+    // The others need their own faults, and clusters of their own size.
+    let is_free =
+        options.nodes.is_none() && options.ops.is_none() && FaultKind::ALL.iter().all(|kind| options.allows(*kind));
+    let mut shares = MIXED_IN.into_iter().flat_map(|(scenario, share)| (0..share).map(move |_| scenario));
+    shares.nth(stream.below(100) as usize).filter(|_| is_free).unwrap_or(Scenario::Default)
 }
 
 fn draw_of(seed: u64, options: &DrawOptions) -> Plan {

@@ -47,8 +47,8 @@ pub(crate) enum Purpose {
     CutOff = 15,
     /// Drawing plans: what seldom comes together.
     Together = 16,
-    /// Drawing plans: whether all nodes share one true clock.
-    OneClock = 17,
+    /// Drawing plans: as which scenario a default seed is drawn.
+    Mix = 17,
     /// Drawing plans: counters that have come far, and who reads in the end.
     Aged = 18,
     /// Drawing plans: keys that chains keep.

@@ -89,7 +89,7 @@ use order::Order;
 use pace::Pace;
 use presence::Presence;
 use quorate_core::cluster::ClusterState;
-use quorate_core::effect::{ClientResponse, Outcome, PhaseKind};
+use quorate_core::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
 use quorate_core::keyspace::{Need, Regional, Versions};
 use quorate_core::version::{Hlc, Record, Summary, Version};
 use quorate_traces::{Do, Lasts, Plan, Shape};
@@ -266,12 +266,20 @@ impl Oracles {
                     self.chains.acknowledged(record.key as usize, version.hlc.as_ticks(), *op);
                 }
             }
-            Seen::Answered { node, call, .. } => {
+            Seen::Answered { node, call, response, .. } => {
                 let op = self.answers.op_of_call(*call);
                 if op.is_none_or(|op| !is_chained(self.ops[op as usize].key as usize)) {
                     return false;
                 }
                 docket.enter(None, op, self.answers.answered(*node, *call));
+                let is_first = op.is_some_and(|op| self.ops[op as usize].calls == 1);
+                if is_first && response.outcome == Outcome::Refused(RequestRefusal::NotRegistered) {
+                    docket.enter(
+                        None,
+                        op,
+                        broken(Property::Available, "a client's name was refused, and it is a good one"),
+                    );
+                }
             }
             Seen::Final { key, held, alike } if is_chained(*key) => {
                 if *alike {
@@ -426,7 +434,12 @@ impl Oracles {
             Seen::Leads { node, generation, term } => {
                 docket.enter(None, None, self.order.leads(node, generation, term))
             }
-            Seen::Voter { node, at, beat, said } => docket.enter(None, None, self.votes.says(node, at, beat, said)),
+            Seen::Voter { node, at, beat, said } => {
+                docket.enter(None, None, self.votes.says(node, at, beat, said));
+                if !self.honest.is_harmed(node) {
+                    docket.enter(None, None, self.order.says(node, said));
+                }
+            }
             Seen::Strays { node, key } => docket.enter(key, None, leftovers::strays(node)),
 
             Seen::Finds { at, by, node, is_gone } => {

@@ -2,10 +2,13 @@
 //!
 //! What the changes up to an epoch make of the cluster is the same on every node that has read them, whether it read each of them
 //! or was told the whole. So whatever one node has acted by is decided for ever: no later leader may know otherwise.
+//!
+//! It takes a majority that forgets to break that. One voter that denies what it has acknowledged shows sooner.
 
 use super::judgement::{Judgement, Property, broken, node_name};
 use quorate_core::cluster::{ClusterRows, ClusterState};
 use quorate_core::id::{Epoch, Term};
+use quorate_core::message::ConfigLogMessage;
 use quorate_core::shared::Shared;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +19,8 @@ pub(super) struct Order {
     states: BTreeMap<Epoch, (Shared<ClusterRows>, usize)>,
     /// Which process of which node was elected.
     leaders: BTreeMap<Term, (usize, u32)>,
+    /// In which term each voter has last acknowledged entries, and up to where.
+    acknowledged: BTreeMap<usize, (Term, Epoch)>,
 }
 
 impl Order {
@@ -29,6 +34,28 @@ impl Order {
         }
         let (node, first, epoch) = (node_name(node), node_name(known.1), cluster.epoch());
         broken(Property::OneOrder, format!("{node} has read other changes up to {epoch} than {first}"))
+    }
+
+    /// A voter says something: within one term its log never gets shorter than it has said, whatever crashes.
+    pub(super) fn says(&mut self, node: usize, said: &ConfigLogMessage) -> Judgement {
+        let known = self.acknowledged.entry(node).or_default();
+        let (term, has) = match *said {
+            ConfigLogMessage::Appended { term, is_fitting: true, up_to } => {
+                *known = (*known).max((term, up_to));
+                return Ok(());
+            }
+            ConfigLogMessage::Appended { term, is_fitting: false, up_to } => (term, up_to),
+            ConfigLogMessage::RequestVote { term, last, .. } => (Term(term.0.saturating_sub(1)), last.epoch),
+            _ => return Ok(()),
+        };
+        if term != known.0 || has >= known.1 {
+            return Ok(());
+        }
+        let (node, had) = (node_name(node), known.1);
+        broken(
+            Property::OneOrder,
+            format!("{node} acknowledged entries up to {had} in term {term}, and has them up to {has}"),
+        )
     }
 
     pub(super) fn leads(&mut self, node: usize, generation: u32, term: Term) -> Judgement {

@@ -178,12 +178,23 @@ impl Clients {
         Dice(self.seed ^ identity.rotate_left(24)).latency(&self.latency)
     }
 
-    /// Whose answers an operation waits for.
+    /// Whose answers an operation waits for. The core is not asked: one that took R for W would be judged by its own mistake.
     fn need(&self, cx: &Context, op: u32) -> Need {
         let (asked, facts) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
         // What is refused needs nobody; then this is not used.
-        let refused = || Need::Homes(facts.n());
-        let need = |is_read| facts.space.need(consistency(asked.level), is_read).unwrap_or_else(|_| refused());
+        let homes = |homes: u8| Need::Homes(homes.clamp(1, facts.n()));
+        let need = |is_read| match asked.level {
+            _ if facts.register => homes(facts.majority()),
+            Level::Keyspace => homes(if is_read { facts.space.r } else { facts.space.w }),
+            Level::One => homes(1),
+            Level::Two => homes(2),
+            Level::Quorum => homes(facts.majority()),
+            Level::All => homes(facts.n()),
+            Level::Homes(count) => homes(count),
+            Level::LocalOne => Need::Regional(Regional::LocalOne),
+            Level::LocalQuorum => Need::Regional(Regional::LocalQuorum),
+            Level::EachQuorum => Need::Regional(Regional::EachQuorum),
+        };
         match asked.what {
             Do::Get => need(true),
             Do::Put | Do::Delete | Do::Swap => need(false),
@@ -215,7 +226,8 @@ impl Clients {
             Progress { invoke: cx.now, via, context: context.clone(), expected, ..Progress::default() };
         let (need, context) = (self.need(cx, op), context.map(|(seen, _)| seen));
         let Op { lasts, level, .. } = self.ops[op as usize];
-        let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].space.is_sloppy(consistency(level));
+        let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].space.sloppy
+            && !matches!(level, Level::All | Level::Homes(_) | Level::EachQuorum);
         cx.see(Seen::Began { op, record: &self.record_of(cx, op), need, is_sloppy, context, lasts });
         let call = self.call(cx, hosts, op, via);
         if is_forged {

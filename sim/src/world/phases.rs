@@ -380,7 +380,9 @@ fn closing_write(
     attempt: usize,
 ) -> u32 {
     let value = format!("end {key} {attempt}").into_bytes().into();
-    let via = hosts.coordinator(key + attempt).unwrap_or(NodeId(1));
+    // Whoever went from node to node would find the head of a chain in the end, which needs no message to be asked.
+    let turn = if cx.keys[key].is_chained() { key } else { key + attempt };
+    let via = hosts.coordinator(turn).unwrap_or(NodeId(1));
     // Where copies are spread over regions each region that has some can be asked, in half of the runs.
     let space = &cx.keys[key].space;
     let may = space.rules().levels == Levels::PerRequest && !cx.keys[key].linearizable;
