@@ -12,7 +12,7 @@
 
 use crate::cluster::Change;
 use crate::context::{Context, NodeState};
-use crate::durable::{Done, SCAN_BYTES_MAX, Step, StoreOp, StoreOutcome};
+use crate::durable::{Done, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::hashes::Place;
 use crate::id::{Owner, StoreToken};
 use crate::reach::{marks, sometimes};
@@ -122,7 +122,10 @@ impl Vacate {
                 cx.shared.hashes.read_anew(place);
             }
             // What cannot be read cannot be counted away: it stays until this disk is replaced.
-            _ => drop(self.left.remove(&place)),
+            StoreOutcome::Failed { error: StoreError::Corrupt } => drop(self.left.remove(&place)),
+            // The log had no room just now: it is tried again.
+            StoreOutcome::Failed { .. } => {}
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a partition was to be cleared"),
         }
         self.look_later(cx);
     }
