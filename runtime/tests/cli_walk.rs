@@ -217,3 +217,13 @@ fn two_processes_are_walked_side_by_side_to_where_they_part() {
     assert!(parted.starts_with("they differ from the beginning\n"), "{parted}");
     assert!(parted.contains(" differs\n") && parted.contains("      first   "), "{parted}");
 }
+
+#[test]
+fn runs_that_cannot_be_read_are_not_called_one() {
+    let folder = TempDir::new().unwrap();
+    std::fs::write(folder.path().join("torn.snap"), "no snapshot").unwrap();
+    for file in ["torn.snap", "missing.trace.jsonl"] {
+        let (code, said, error) = run(folder.path(), &["trace", "diff", file, file, "--apart"]);
+        assert!(code > 1 && said.is_empty() && error.contains(file), "{code} {said} {error}");
+    }
+}

@@ -137,11 +137,12 @@ pub(super) struct Diff {
 
 impl Diff {
     pub(super) fn run(&self, console: &Console) -> Ended {
+        // What cannot be read is told here, where it is known why.
+        let (left, _) = self.selection.begin(&self.left)?;
+        let (right, _) = self.selection.begin(&self.right)?;
         if self.apart {
             return self.run_apart(console);
         }
-        let (left, _) = self.selection.begin(&self.left)?;
-        let (right, _) = self.selection.begin(&self.right)?;
         let parting = bisect(left, right);
         let text = match (console.format, &parting) {
             (Format::Text, None) => "OK  the two runs are one\n".to_string(),

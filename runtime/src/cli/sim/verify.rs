@@ -146,8 +146,11 @@ pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String
     right.line()?;
     let mut steps = 0u64;
     while heads[0] == heads[1] {
+        if heads[0].is_empty() {
+            return Err(io::Error::other(format!("both processes have ended after {steps} events, before their runs")));
+        }
         // A run that is over says so instead of another step.
-        if heads[0].is_empty() || heads[0].starts_with("after event") && steps > 0 {
+        if heads[0].starts_with("after event") && steps > 0 {
             return Ok(None);
         }
         left.say("step")?;
