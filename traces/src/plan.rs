@@ -178,7 +178,7 @@ pub struct Patience {
     #[serde(default)]
     pub election: u64,
     /// How many members vote at most.
-    #[serde(default = "voters_max", skip_serializing_if = "is_usual_voters_max")]
+    #[serde(default = "voters_max")]
     pub voters_max: u8,
     /// How often a node asks another one whether it is there; never, if 0.
     #[serde(default)]
@@ -218,10 +218,6 @@ const fn hint_window_bytes() -> u32 {
 /// Likewise.
 const fn voters_max() -> u8 {
     5
-}
-
-fn is_usual_voters_max(voters: &u8) -> bool {
-    *voters == voters_max()
 }
 
 /// How long something takes.

@@ -9,7 +9,7 @@ const CFG: &str = concat!(
     r#""mode":"register","n":3,"r":2,"w":2,"linearizable":true}]},"patience":{"request":100000,"resend":10000,"#,
     r#""introduce":10000,"drift_max":500000,"sequence_lease":64,"in_flight_max":100,"waiting_bytes_max":1,"remembered_max":100,"#,
     r#""value_bytes_max":8192,"siblings_max":64,"hint_bytes_max":100,"hint_age_max":0,"hint_window_bytes":1,"repair":0,"#,
-    r#""election":0,"probe":0,"lease":0,"client":200000},"#,
+    r#""election":0,"voters_max":5,"probe":0,"lease":0,"client":200000},"#,
     r#""net":{"latency":{"uniform":{"min":100,"max":200}},"rack_penalty":0,"#,
     r#""client_latency":{"uniform":{"min":1,"max":1}},"fifo":false,"bandwidth":0},"disk":{"write":{"uniform":"#,
     r#"{"min":10,"max":10}},"sync":{"uniform":{"min":100,"max":100}},"segment_bytes":65536,"batch_bytes_max":65536,"#,
