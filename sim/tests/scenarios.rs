@@ -1,9 +1,10 @@
 //! What each scenario is for, in small.
 
+use quorate_core::id::NodeId;
 use quorate_sim::hunt::{News, Sweep, sweep};
 use quorate_sim::plan::Scenario;
 use quorate_sim::shrink::shrink;
-use quorate_sim::{DrawOptions, Property, Stopwatch, VerdictWord, draw, run};
+use quorate_sim::{Change, DrawOptions, EVENTS_MAX, Property, Session, Stopwatch, VerdictWord, draw, run};
 
 fn swept(scenario: Scenario, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::hunt::Summary {
     swept_with(DrawOptions::of(scenario), seeds, threads)
@@ -85,6 +86,19 @@ fn every_kind_of_fault_matters_within_two_thousand_seeds() {
     let summary = swept(Scenario::Default, 0..2_000, 2);
     for (kind, count) in summary.audit.kinds() {
         assert!(count.mattered > 0, "{} never mattered", kind.name());
+    }
+}
+
+#[test]
+fn a_branch_is_not_held_to_what_followed_from_its_plan_alone() {
+    for (scenario, seed) in
+        [Scenario::CutOff, Scenario::Gossip].into_iter().flat_map(|of| (0..5).map(move |seed| (of, seed)))
+    {
+        let mut session = Session::new(&draw(seed, &DrawOptions::of(scenario))).expect("it fits");
+        while session.now() < 2_000_000 && session.step() {}
+        session.change(&Change::Crash(NodeId(1), 60_000_000));
+        session.walk_to(EVENTS_MAX);
+        assert_eq!(session.violations(), [], "{} {seed}", scenario.name());
     }
 }
 

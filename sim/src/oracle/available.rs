@@ -8,7 +8,7 @@ use crate::keys::KeyFacts;
 use quorate_core::effect::{Outcome, Unavailable};
 use quorate_core::keyspace::{Need, Regional};
 use quorate_core::version::Hlc;
-use quorate_traces::{Fault, Plan};
+use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -36,9 +36,8 @@ struct Cut {
 impl Available {
     pub(crate) fn of(plan: &Plan) -> Self {
         let cluster = &plan.shape.cluster;
-        let is_plain = plan.shape.service.is_none() && plan.directives.is_empty();
         let cut = match &plan.faults[..] {
-            [only] if is_plain => {
+            [only] if is_plain(plan) => {
                 let side = |node: u32| match &only.fault {
                     Fault::Partition { a, .. } => a.iter().any(|id| id.0 == node + 1),
                     Fault::RegionCut { region, .. } => node % cluster.regions.max(1) == *region,
@@ -117,6 +116,17 @@ impl Available {
         let words = format!("{} reaches all that this request needs, and {why}: {outcome:?}", node_name(node));
         broken(Property::Available, words)
     }
+}
+
+/// Whether its faults are all that a plan has in store: a node rightly refuses for a wrong clock, a late answer or a lack of room too.
+fn is_plain(plan: &Plan) -> bool {
+    let shape = &plan.shape;
+    shape.service.is_none()
+        && plan.directives.is_empty()
+        && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
+        && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
+        && shape.patience.in_flight_max >= 1_024
+        && shape.patience.waiting_bytes_max >= 64 << 20
 }
 
 #[cfg(test)]
