@@ -119,6 +119,11 @@ impl Clocks {
         Walls { least: wall(least), most: wall(most) }
     }
 
+    /// The true time at which a node's clocks were read last.
+    pub(crate) fn now(&self, node: usize) -> u64 {
+        self.nodes[node].at
+    }
+
     /// The wall of a node, as it was read last.
     pub(crate) fn wall(&self, node: usize) -> Hlc {
         Hlc::of_wall(self.nodes[node].wall)

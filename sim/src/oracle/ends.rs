@@ -63,13 +63,14 @@ impl Ends {
         }
     }
 
-    /// It was said anew that a value ends so long from now on, or never; this is what was stored.
-    pub(crate) fn said_anew(lasts: Option<Lasts>, expiry: Option<&Expiry>, request: u64, walls: Walls) -> Judgement {
+    /// It was said anew that a value ends so long from now on, or never; this is what was stored. That `took` so many microseconds:
+    /// longer than any request may, where its node stood still.
+    pub(crate) fn said_anew(lasts: Option<Lasts>, expiry: Option<&Expiry>, took: u64, walls: Walls) -> Judgement {
         let says = expiry.and_then(|expiry| expiry.ends);
         let is_right = match (lasts, says) {
             (Some(Lasts::For(micros)), Some(ends)) => {
                 let span = Duration::from_micros(micros);
-                let since = Duration::from_micros(request) + SLACK;
+                let since = Duration::from_micros(took) + SLACK;
                 let (first, last) = (walls.least.earlier_by(since).later_by(span), walls.most.later_by(span + SLACK));
                 (first..=last).contains(&ends)
             }

@@ -105,8 +105,6 @@ use votes::Votes;
 /// All the oracles, and what they need to know of operations.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
-    /// How long a request may take, in microseconds.
-    request_max: u64,
     /// A node has started on a disk that had broken its word: what leans on disks is not demanded from then on.
     is_deceived: bool,
     /// A promise is broken: the run is over, and what is left of its last event is not judged.
@@ -144,6 +142,8 @@ struct Asked {
     /// By which a plan knows it.
     number: u32,
     key: u32,
+    /// When it began, in true time.
+    invoke: u64,
     /// Of its key and value, if it writes.
     bytes: u64,
     what: Option<Do>,
@@ -196,7 +196,6 @@ impl Oracles {
         let Shape { cluster, patience, .. } = &plan.shape;
         let (founders, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            request_max: patience.request,
             is_deceived: false,
             is_over: false,
             ops: Table::of(Asked::default(), ops),

@@ -44,7 +44,8 @@ impl Oracles {
             Do::Get | Do::Expire => 0,
         };
         let bytes = bytes as u64;
-        self.ops[op as usize] = Asked { number, key: record.key, bytes, what, needed, via, floor, near, ..asked };
+        self.ops[op as usize] =
+            Asked { number, key: record.key, invoke: record.invoke, bytes, what, needed, via, floor, near, ..asked };
         if self.is_judged(keys, record.key) {
             self.linear.began(op, record);
         }
@@ -227,14 +228,14 @@ impl Oracles {
 
     /// Whether an answer keeps to when values end.
     fn is_on_time(&self, keys: &Keys, node: usize, op: u32, response: &ClientResponse) -> Judgement {
-        let Asked { key, what, lasts, calls, .. } = &self.ops[op as usize];
+        let Asked { key, invoke, what, lasts, calls, .. } = &self.ops[op as usize];
         let (seen, version, walls) = (response.context.summary(), response.version, self.clocks.walls(node));
         match (keys[*key as usize].versions, what, &response.outcome) {
             (Versions::Clock, Some(Do::Put), Outcome::Stored) if *calls == 1 => {
                 self.ends.stored(op, version, seen.expiry())
             }
             (Versions::Clock, Some(Do::Expire), Outcome::Stored) => {
-                Ends::said_anew(*lasts, seen.expiry(), self.request_max, walls)
+                Ends::said_anew(*lasts, seen.expiry(), self.clocks.now(node) - invoke, walls)
             }
             (Versions::Clock | Versions::Quorum, Some(Do::Get), Outcome::Values(_)) => {
                 Ends::read(version, seen.expiry(), true, walls)
