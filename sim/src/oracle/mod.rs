@@ -474,8 +474,8 @@ impl Oracles {
                 docket.enter(None, None, broken(Property::QuietAtRest, words));
             }
             Seen::Calmed { span, ops, sent } => docket.enter(None, None, self.traffic.calmed(span, ops, sent)),
-            Seen::Rested { span, sent, refilled } => {
-                docket.enter(None, None, self.traffic.rested(span, sent, refilled))
+            Seen::Rested { span, healed, sent, refilled } => {
+                docket.enter(None, None, self.traffic.rested(span, healed, sent, refilled))
             }
             Seen::Stays(leftover) => {
                 let (key, judgement) = leftovers::stays(leftover);

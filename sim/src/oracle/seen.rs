@@ -156,9 +156,9 @@ pub(crate) enum Seen<'a> {
     Drained { key: usize, held: &'a [(usize, Option<&'a Record>)], all: bool },
     /// Everything was healed so long ago, and nothing is left to do: how many operations there were, and what was sent since.
     Calmed { span: u64, ops: u64, sent: Sent },
-    /// Nothing was left to do for so long, and this was sent all the same.
+    /// Nothing was left to do for so long, from so long after everything was healed on, and this was sent all the same.
     /// `refilled`: a disk was lost, an old one came back, or somebody joined, and others have brought it what it lacked.
-    Rested { span: u64, sent: Sent, refilled: bool },
+    Rested { span: u64, healed: u64, sent: Sent, refilled: bool },
     /// All has been at rest for long, and this is still there.
     Stays(Leftover),
     /// The end, and nobody has read since everything was healed: what each counted home holds of a key.

@@ -24,6 +24,10 @@ const ELECTED: u64 = 12;
 const STANDS: u64 = 4;
 /// While everything heals, nodes that are not there yet are asked through others, and there is news.
 const HEALING: u64 = 5;
+/// For so many periods after healing, suspicions of before and their denials may still be news; a member with news asks three others
+/// five times in a period, and is answered.
+const NEWS_PERIODS: u64 = 3;
+const OF_NEWS: u64 = 30;
 /// So many requests of clients are open for long after everything was healed.
 const OPEN: u64 = 3;
 /// Bytes of a message that tells nothing of values, on average.
@@ -124,12 +128,14 @@ impl Traffic {
         [probes, compares, each(self.election, beats), each(self.lease, BEATS * self.nodes), stands]
     }
 
-    /// Nothing was left to do for so long.
-    pub(crate) fn rested(&self, span: u64, sent: Sent, refilled: bool) -> Judgement {
+    /// Nothing was left to do for so long, from `healed` microseconds after everything was healed on.
+    pub(crate) fn rested(&self, span: u64, healed: u64, sent: Sent, refilled: bool) -> Judgement {
         // Who has started late is introduced to the others, and a leader may be missed just then.
         let elected = if self.election > 0 { ELECTED * self.nodes } else { 0 };
         let more = self.nodes * (self.nodes + 2) + elected + OF_LATE * sent.late;
-        let allowed = self.periodic(span);
+        let mut allowed = self.periodic(span);
+        let with_news = (NEWS_PERIODS * self.probe).saturating_sub(healed).min(span);
+        allowed[0] += (OF_NEWS * self.nodes * with_news).checked_div(self.probe).unwrap_or(0);
         let most = more + allowed.iter().sum::<u64>();
         let talk = TALKERS.into_iter().zip(sent.talk.into_iter().zip(allowed));
         // Who has just come to keep something may be brought the last of it, as large as its values are. Nobody else is.

@@ -192,7 +192,7 @@ impl Phase {
                     // Whoever joined last may have just been let in.
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty();
                     let refilled = has_joined || LOSES_COPIES.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
-                    cx.see(Seen::Rested { span, sent, refilled });
+                    cx.see(Seen::Rested { span, healed: until - REST - hosts.healed.0, sent, refilled });
                 }
                 *self = Self::Tidying { deadline, since: until - REST };
             }
