@@ -119,6 +119,18 @@ impl Claim {
 
 /// Whether this path leads to this open file. Where nobody can tell just now, it does.
 fn is_at(file: &File, path: &Path) -> bool {
+    // Whoever is told when a file was changed makes Linux (6.13 and later) note the next change to the nanosecond: each write
+    // of the log would go through the journal, and a commit take half as long again. So nothing but the numbers is asked for.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
+        let numbers = |of: Statx| (of.stx_dev_major, of.stx_dev_minor, of.stx_ino);
+        if let Ok(there) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO)
+            && let Ok(here) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO)
+        {
+            return numbers(there) == numbers(here);
+        }
+    }
     match (fs::metadata(path), file.metadata()) {
         #[cfg(unix)]
         (Ok(there), Ok(here)) => {
@@ -436,6 +448,9 @@ fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
         file.sync_data()?;
         left -= piece;
     }
+    // Cached, the zeros lie in pages as large as the pieces, and each commit would walk all of one. Advice may be refused.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     file.sync_all()
 }
 
