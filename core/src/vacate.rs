@@ -34,7 +34,8 @@ pub(crate) struct Vacate {
 impl Vacate {
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let is_others = |place: &Place| shared.cluster.replicas(place.0, place.1).home(shared.me).is_none();
-        let left = shared.cluster.changed_places().filter(is_others).collect();
+        // What a peer has told is no news when its change is read later.
+        let left = shared.cluster.changed_places().chain(shared.cluster.learned_places()).filter(is_others).collect();
         Self { left, busy: None }
     }
 

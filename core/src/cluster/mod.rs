@@ -429,6 +429,11 @@ impl ClusterState {
         self.rows.partitions.keys().copied()
     }
 
+    /// Those of which a peer has told more than the changes that were read here.
+    pub(crate) fn learned_places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+        self.rows.learned.keys().copied()
+    }
+
     /// All partitions of all groups.
     pub fn places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         let of_group = |(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at)));
