@@ -3,11 +3,11 @@
 //! They are brought what was noted for them first. Then both compare their copies ([`crate::repair`]) until these are the same; what
 //! differs is noted by key meanwhile, as if it had just been missed.
 
-use super::{Hints, Note, Stands};
+use super::{Hints, Note, Purpose, Stands};
 use crate::context::Context;
-use crate::durable::{Kept, Lacking};
+use crate::durable::{Fact, Kept, Lacking};
 use crate::effect::HintNotice;
-use crate::id::NodeId;
+use crate::id::{NodeId, Owner};
 use crate::reach::{marks, sometimes};
 use crate::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -62,6 +62,15 @@ impl Hints {
         sometimes!(cx, !is_late, "hints: too many to be noted");
     }
 
+    /// The disk has refused a note. That the home may lack anything is a row of the node's own, for which a full disk keeps room.
+    pub(super) fn not_noted(&mut self, cx: &mut Context<'_>, of: Lacking) {
+        sometimes!(cx, "hints: a note could not be made durable");
+        self.pass_over(cx, of, false);
+        let token = cx.persist(Owner::Hints, Fact::Hints { of, kept: self.kept[&of] });
+        self.at_disk.insert(token, Purpose::Tidy(of));
+        self.look_later(cx);
+    }
+
     /// Whether a home has been away for too long for a note; whoever is there, or only here, is brought it in any case.
     pub(super) fn is_late(&self, cx: &Context<'_>, of: Lacking, note: &Note) -> bool {
         note.stands == Stands::AmongData && self.room.is_late(&cx.shared.config, of.home, cx.now.wall)
@@ -98,5 +107,6 @@ impl Hints {
 marks! {
     "hints: a home is away for too long",
     "hints: a home that may have lacked anything holds the same",
+    "hints: a note could not be made durable",
     "hints: too many to be noted",
 }

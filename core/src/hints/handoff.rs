@@ -13,7 +13,7 @@ use super::leg::{Leg, Next, Pass};
 use super::neighbours::named;
 use super::{Comparison, Hints, NOTE_BYTES, Note, Purpose, Stands};
 use crate::context::{Context, is_durable};
-use crate::durable::{Done, Fact, Lacking, SCAN_BYTES_MAX, Step, StoreOp, StoreOutcome};
+use crate::durable::{Done, Fact, Lacking, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::effect::HintNotice;
 use crate::hashes::has;
 use crate::id::{Key, NodeId, Owner, StoreToken};
@@ -84,6 +84,7 @@ impl Handoff {
     pub(super) fn passes_over(&mut self, of: Lacking) {
         if let Some(leg) = self.leg.as_mut().filter(|leg| leg.of == of) {
             leg.passed_over = true;
+            leg.once_more = true;
         }
     }
 
@@ -340,7 +341,7 @@ impl Hints {
                 let kept = self.kept.get_mut(&of).expect("it is being brought");
                 kept.everything = false;
                 let mark = Step::Fact(Box::new(Fact::Hints { of, kept: *kept }));
-                self.apply(cx, Several::one(mark), Purpose::Forget);
+                self.apply(cx, Several::one(mark), Purpose::Tidy(of));
                 leg.begin(Pass::Notes);
             }
             Pass::Notes if leg.once_more => {
@@ -383,12 +384,15 @@ impl Hints {
     /// A part of what was kept is gone.
     pub(super) fn cleared(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: StoreOutcome) {
         let Some(leg) = self.waiting_leg(home, token) else { return };
+        let (of, is_full) = (leg.of, matches!(outcome, StoreOutcome::Failed { error: StoreError::Full }));
         let resume = match outcome {
             StoreOutcome::Applied { done: Several { first: Done::Cleared { resume }, .. }, .. } => resume,
-            // It stays until something of the partition is kept again.
             _ => None,
         };
         leg.clears = Some(resume);
+        if is_full {
+            self.tidy_later(cx, of);
+        }
         self.go_on(cx, home);
     }
 
@@ -401,14 +405,14 @@ impl Hints {
             if bytes + more > cx.shared.config.record_bytes_max as usize {
                 bytes = 0;
                 if let Some(steps) = Several::of(core::mem::take(&mut steps)) {
-                    self.apply(cx, steps, Purpose::Forget);
+                    self.apply(cx, steps, Purpose::Tidy(of));
                 }
             }
             bytes += more;
             steps.push(Step::Delete { row: note.row(of) });
         }
         if let Some(steps) = Several::of(steps) {
-            self.apply(cx, steps, Purpose::Forget);
+            self.apply(cx, steps, Purpose::Tidy(of));
         }
     }
 
@@ -422,7 +426,7 @@ impl Hints {
     pub(super) fn lacks_nothing(&mut self, cx: &mut Context<'_>, of: Lacking) {
         let since = self.drop_kept(of);
         let steps = Several::of([Step::Delete { row: of.mark() }].into_iter().chain(since).collect());
-        self.apply(cx, steps.expect("one at least"), Purpose::Forget);
+        self.apply(cx, steps.expect("one at least"), Purpose::Tidy(of));
     }
 
     fn drained(&mut self, cx: &mut Context<'_>, home: NodeId) {

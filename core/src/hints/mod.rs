@@ -46,7 +46,7 @@ mod weighing;
 
 use crate::cluster::{PartitionConfig, Place};
 use crate::context::{Context, Held, NodeState};
-use crate::durable::{DurableState, Fact, Kept, Lacking, Step, StoreOp, StoreOutcome};
+use crate::durable::{DurableState, Fact, Kept, Lacking, Step, StoreError, StoreOp, StoreOutcome};
 use crate::effect::HintNotice;
 use crate::id::{Boot, Epoch, GroupId, Key, NodeId, Owner, PartitionId, StoreToken};
 use crate::message::{Body, HintMessage, ReplicaRequest};
@@ -81,6 +81,8 @@ pub(crate) struct Hints {
     handoffs: BTreeMap<NodeId, Handoff>,
     /// The partition that a home did not take in, or that cannot be read here, the last time that it was brought something.
     refused: BTreeMap<NodeId, Lacking>,
+    /// Of these a full disk has kept what was to go: they are gone through once more.
+    untidy: BTreeSet<Lacking>,
     /// Counts what was brought to anybody; each boot begins elsewhere.
     brought: u64,
     handed_on: HandedOn,
@@ -102,10 +104,10 @@ pub(crate) enum Heard {
 /// What follows when storage has done something.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Purpose {
-    /// A note was made, perhaps the first for a home of a partition.
-    Keep { first: Option<Lacking> },
-    /// Notes were taken away.
-    Forget,
+    /// It was noted that a home lacks something of a partition.
+    Keep(Lacking),
+    /// Notes of that were taken away, or the list was brought up to date.
+    Tidy(Lacking),
     /// All that was noted so far for a home of one partition.
     Begin { home: NodeId },
     /// The next notes, or records, for a home.
@@ -191,7 +193,7 @@ impl Hints {
         kept.everything = true;
         let kept = *kept;
         let token = cx.persist(Owner::Hints, Fact::Hints { of, kept });
-        self.at_disk.insert(token, Purpose::Keep { first: None });
+        self.at_disk.insert(token, Purpose::Keep(of));
         // What an earlier copy was brought says nothing of this one.
         if self.handoffs.get(&home).is_some_and(|handoff| handoff.at_hand() == Some(of)) {
             self.handoffs.remove(&home);
@@ -252,7 +254,7 @@ impl Hints {
                 let kept = Kept { everything: true, stands_in: true };
                 self.kept.insert(of, kept);
                 let token = cx.persist(Owner::Hints, Fact::Hints { of, kept });
-                self.at_disk.insert(token, Purpose::Keep { first: Some(of) });
+                self.at_disk.insert(token, Purpose::Keep(of));
             }
             self.look_later(cx);
         }
@@ -324,7 +326,7 @@ impl Hints {
             steps.extend((known != Some(kept)).then(|| Step::Fact(Box::new(Fact::Hints { of, kept }))));
             if let Some(steps) = Several::of(steps) {
                 let token = cx.store(Owner::Hints, StoreOp::Apply { steps });
-                self.at_disk.insert(token, Purpose::Keep { first: known.is_none().then_some(of) });
+                self.at_disk.insert(token, Purpose::Keep(of));
             }
         }
     }
@@ -353,12 +355,9 @@ impl Hints {
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let purpose = self.at_disk.remove(&token).expect("storage ends what was asked for, once");
         match (purpose, outcome) {
-            (Purpose::Keep { first }, StoreOutcome::Failed { .. }) => {
-                sometimes!(cx, "hints: a note could not be made durable");
-                // Nothing says that there are notes for these: the next one has to.
-                first.into_iter().for_each(|of| drop(self.drop_kept(of)));
-            }
-            (Purpose::Keep { .. } | Purpose::Forget, _) => {}
+            (Purpose::Keep(of), StoreOutcome::Failed { .. }) => self.not_noted(cx, of),
+            (Purpose::Tidy(of), StoreOutcome::Failed { error: StoreError::Full }) => self.tidy_later(cx, of),
+            (Purpose::Keep(_) | Purpose::Tidy(_), _) => {}
             (Purpose::Begin { home }, outcome) => self.begun(cx, home, token, &outcome),
             (Purpose::Scan { home }, outcome) => self.scanned(cx, home, token, outcome),
             (Purpose::Read { home, next }, outcome) => self.read(cx, (home, next), token, outcome),
@@ -371,6 +370,12 @@ impl Hints {
                 self.intake.stored(cx, None);
             }
         }
+    }
+
+    /// Not at once: the disk would refuse it again, as fast as it is asked.
+    fn tidy_later(&mut self, cx: &mut Context<'_>, of: Lacking) {
+        self.untidy.insert(of);
+        self.look_later(cx);
     }
 
     /// A home lacks nothing of a partition any more. Returns what is to be taken away where it lacks nothing at all.
@@ -407,6 +412,11 @@ impl Hints {
             refused.extend(handoff.at_hand().filter(|_| is_stuck).map(|of| (home, of)));
             !is_stuck
         });
+        let done: Vec<Lacking> = self.untidy.iter().copied().filter(|of| !self.kept.contains_key(of)).collect();
+        for of in done {
+            self.untidy.remove(&of);
+            self.kept.insert(of, Kept::default());
+        }
         let mut after = None;
         while let Some(home) = self.next_home(after).filter(|_| counts) {
             after = Some(home);
@@ -425,7 +435,8 @@ impl Hints {
 
     /// Homes do not all begin in the same moment to bring something to one that has just come back.
     fn look_later(&self, cx: &mut Context<'_>) {
-        if !self.kept.is_empty() && !cx.shared.timers.is_set(HintTimer::Look) {
+        let has_work = !self.kept.is_empty() || !self.untidy.is_empty();
+        if has_work && !cx.shared.timers.is_set(HintTimer::Look) {
             let wait = cx.shared.config.request_timeout.as_micros();
             let wait = Duration::from_micros(wait / 2 + cx.draw() % wait);
             let at = cx.instant() + wait;
@@ -519,7 +530,6 @@ pub fn who_missed(name: &[u8], key: &[u8]) -> Option<NodeId> {
 
 marks! {
     "hints: a partition moves for whose homes this node stood in",
-    "hints: a note could not be made durable",
     "hints: asked to keep what is not here",
     "hints: no room to stand in for a home",
     "hints: one more for a home that may lack anything",

@@ -143,7 +143,7 @@ impl Hints {
     pub(super) fn taken_from_another(&mut self, cx: &mut Context<'_>, home: NodeId, number: u64) {
         if let Some((of, note)) = self.handed_on.signed(home, number) {
             cx.notice(HintNotice::Taken { home });
-            self.apply(cx, Several::one(Step::Delete { row: note.row(of) }), Purpose::Forget);
+            self.apply(cx, Several::one(Step::Delete { row: note.row(of) }), Purpose::Tidy(of));
         }
     }
 }

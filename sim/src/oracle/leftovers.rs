@@ -12,6 +12,8 @@ pub(crate) enum Leftover {
     Ended { node: usize, key: usize },
     /// A record of a partition that others keep now.
     Moved { node: usize, key: usize },
+    /// A note that a home has missed something of this key's partition.
+    Noted { node: usize, key: usize },
 }
 
 /// It has had its time, and is still there. With the judgement comes the key that it is about.
@@ -20,6 +22,7 @@ pub(super) fn stays(leftover: Leftover) -> (Option<usize>, Judgement) {
         Leftover::Missed { by, node } => return (None, Presence::wrongly_missed(by, node)),
         Leftover::Ended { node, key } => (node, key, "a value that has ended"),
         Leftover::Moved { node, key } => (node, key, "a copy that has moved away"),
+        Leftover::Noted { node, key } => (node, key, "a note of what a home has missed, which nobody brings"),
     };
     let words = format!("all has been at rest for long, and the disk of {} still holds {what}", node_name(node));
     (Some(key), broken(Property::NoLeftovers, words))

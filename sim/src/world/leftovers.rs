@@ -1,9 +1,11 @@
-//! What nobody waits for, and has to go all the same: values that have ended, copies that have moved away, and doubts of who is there.
+//! What nobody waits for, and has to go all the same: values that have ended, copies that have moved away, notes of what homes
+//! have missed, and doubts of who is there.
 
 use super::clock::WALL_START;
 use super::context::Context;
 use super::hosts::Hosts;
 use crate::oracle::Leftover;
+use quorate_core::row::{RowKind, RowRange};
 use quorate_core::time::WallTime;
 use quorate_core::version::Hlc;
 use quorate_traces::{FaultKind, Plan};
@@ -37,5 +39,14 @@ pub(super) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option<Leftover>
             Some(_) => (are_true && record.ends()? < wall).then_some(Leftover::Ended { node, key }),
         }
     };
-    (0..hosts.len()).find_map(|node| (0..cx.keys.len()).find_map(|key| left(node, key)))
+    // That a full disk has kept notes which were to go is known in memory alone.
+    let was_full =
+        [FaultKind::DiskFull, FaultKind::CreateFails].into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
+    let are_known = !was_full || hosts.nobody_died();
+    let noted = |node: usize, key: usize| {
+        let (host, (group, partition)) = (&hosts.all[node], cx.keys[key].place);
+        let mut notes = host.tree().rows(RowRange { kind: RowKind::Missed, group, partition });
+        (are_known && !host.harmed && notes.next().is_some()).then_some(Leftover::Noted { node, key })
+    };
+    (0..hosts.len()).find_map(|node| (0..cx.keys.len()).find_map(|key| left(node, key).or_else(|| noted(node, key))))
 }

@@ -293,12 +293,11 @@ fn has_harmed_home(cx: &Context, hosts: &Hosts, service: &Service, key: usize) -
     service.counted_homes(&facts.key).into_iter().any(|home| hosts.lacks(home, range))
 }
 
-/// Nothing is kept for anybody any more. Where no process died and no disk was full, nothing excuses a home that lacks what
+/// Nothing is kept for anybody any more. Where no process died, nothing excuses a home that lacks what
 /// others have stood in for; and where each coordinator is a home, which keeps what others have missed itself, nothing that
 /// was acknowledged.
 fn judge_hints(cx: &mut Context, hosts: &Hosts, service: &Service) {
-    let was_full = cx.audit.of_kind(FaultKind::DiskFull).fired > 0;
-    if was_full || cx.plan.shape.service.is_some() || !hosts.nobody_died() {
+    if cx.plan.shape.service.is_some() || !hosts.nobody_died() {
         return;
     }
     for key in 0..cx.keys.len() {
