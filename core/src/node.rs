@@ -293,6 +293,14 @@ impl Node {
         }
     }
 
+    /// The last entry that this node has of the configuration log, decided or not; `None` for a node that is shut out.
+    pub fn last_entry(&self) -> Option<EntryId> {
+        match &self.role {
+            Role::Named(named) => Some(named.protocols.config_log.last_entry()),
+            Role::ShutOut { .. } => None,
+        }
+    }
+
     /// Whether this node leads the configuration log and others could: see [`Input::HandOver`].
     pub fn leads_others(&self) -> bool {
         match &self.role {

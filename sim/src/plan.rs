@@ -18,6 +18,7 @@ mod gossip;
 mod hints;
 mod load;
 mod regions;
+mod rivals;
 mod service;
 mod sessions;
 mod shape;
@@ -284,9 +285,11 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     trouble::draw(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
     together::draw_chain(options, &mut plan, together);
     hints::cut(&mut plan, cuts);
+    hints::fill_disks(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 2));
     load::draw(&mut plan, &mut Stream::new(seed, Purpose::Load, 0));
     cut_off::draw(options, &mut plan, &mut Stream::new(seed, Purpose::CutOff, 0));
     gossip::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Gossip, 0));
+    rivals::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Rivals, 0));
     chains::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
     aged::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 0));
     plan

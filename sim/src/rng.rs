@@ -57,6 +57,8 @@ pub(crate) enum Purpose {
     Load = 20,
     /// Drawing plans: members that are away one at a time.
     Gossip = 21,
+    /// Drawing plans: voters whose logs and terms differ.
+    Rivals = 22,
 }
 
 /// A stream of chance.

@@ -308,6 +308,10 @@ impl ConfigLog {
         (self.term(), self.known_leader().or(leads.then_some(shared.me)))
     }
 
+    pub(crate) fn last_entry(&self) -> EntryId {
+        self.book.last()
+    }
+
     pub(crate) fn leads_others(&self, shared: &NodeState) -> bool {
         matches!(self.role, Role::Leader(_)) && shared.cluster.voters().len() > 1
     }

@@ -25,6 +25,7 @@
 //! | copies.rs | E6: a new copy counts once it holds what its sources held |
 //! | leftovers.rs | E4, E5: nothing is taken in or kept that belongs elsewhere, or has ended |
 //! | votes.rs | D5: no vote while a leader counts on the voter |
+//! | elects.rs | a majority of voters that hears each other has a leader soon |
 //! | order.rs | D6, E1: one order of changes of the cluster, one leader for each term |
 //! | values.rs | no value that nobody wrote, no write both failed and visible; B6: what a home shows never goes back |
 //! | linear.rs | B1: histories of linearizable keys have an order |
@@ -39,6 +40,7 @@ mod clocks;
 mod copies;
 mod dots;
 mod durable;
+pub(crate) mod elects;
 mod ends;
 mod epochs;
 mod honest;
@@ -78,6 +80,7 @@ use clocks::Clocks;
 use copies::Copies;
 use dots::Dots;
 use durable::Durable;
+use elects::Elects;
 use ends::Ends;
 use honest::Honest;
 use judgement::{Judgement, broken};
@@ -125,6 +128,7 @@ pub(crate) struct Oracles {
     presence: Presence,
     copies: Copies,
     votes: Votes,
+    elects: Elects,
     answers: Answers,
     values: Values,
     honest: Honest,
@@ -213,6 +217,7 @@ impl Oracles {
             presence: Presence::of(plan),
             copies: Copies::new(patience.election > 0),
             votes: Votes::new(patience.election),
+            elects: Elects::of(plan),
             answers: Answers::new(nodes, ops, plan.shape.counters_from),
             values: Values::new(nodes, keys),
             honest: Honest::new(founders, nodes),
@@ -433,8 +438,10 @@ impl Oracles {
             Seen::Leads { node, generation, term } => {
                 docket.enter(None, None, self.order.leads(node, generation, term))
             }
-            Seen::Voter { node, at, beat, said } => {
-                docket.enter(None, None, self.votes.says(node, at, beat, said));
+            Seen::LogEnds { node, read, last } => docket.enter(None, None, order::follows(node, read, last)),
+            Seen::Voter { node, at, read, beat, said } => {
+                docket.enter(None, None, self.elects.says(at, said));
+                docket.enter(None, None, self.votes.says(node, read, beat, said));
                 if !self.honest.is_harmed(node) {
                     docket.enter(None, None, self.order.says(node, said));
                 }
@@ -447,7 +454,8 @@ impl Oracles {
             Seen::Gossips { by, rumours } => docket.enter(None, None, self.presence.says(by, rumours)),
             Seen::Time { at } => docket.enter(None, None, self.presence.at(at)),
             Seen::Unplanned => {
-                // Both know from the plan that nothing else goes wrong.
+                // These know from the plan that nothing else goes wrong.
+                self.elects = Elects::default();
                 self.presence.unplanned();
                 self.available = Available::default();
                 self.ops.iter_mut().for_each(|asked| asked.must_serve = false);

@@ -7,7 +7,7 @@
 
 use super::judgement::{Judgement, Property, broken, node_name};
 use quorate_core::cluster::{ClusterRows, ClusterState};
-use quorate_core::id::{Epoch, Term};
+use quorate_core::id::{EntryId, Epoch, Term};
 use quorate_core::message::ConfigLogMessage;
 use quorate_core::shared::Shared;
 use serde::{Deserialize, Serialize};
@@ -67,4 +67,13 @@ impl Order {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// What stands behind a decided entry was written by its leader or a later one (log matching: Raft paper, section 5.3).
+pub(super) fn follows(node: usize, read: EntryId, last: EntryId) -> Judgement {
+    if last.term >= read.term {
+        return Ok(());
+    }
+    let [read, last] = [read, last].map(|EntryId { term, epoch }| format!("{epoch} of term {term}"));
+    broken(Property::OneOrder, format!("{} has read {read}, and its log goes on to {last}", node_name(node)))
 }

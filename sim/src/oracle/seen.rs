@@ -6,7 +6,7 @@ use crate::history::OpRecord;
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
 use quorate_core::effect::{BlankReason, ClientResponse, Outcome, PhaseKind};
-use quorate_core::id::{Boot, GroupId, Incarnation, PartitionId, RequestId, Term};
+use quorate_core::id::{Boot, EntryId, GroupId, Incarnation, PartitionId, RequestId, Term};
 use quorate_core::keyspace::Need;
 use quorate_core::message::ConfigLogMessage;
 use quorate_core::presence::Rumour;
@@ -127,8 +127,10 @@ pub(crate) enum Seen<'a> {
     Serves { node: usize, key: usize, held: u64 },
     /// A process of a node was elected.
     Leads { node: usize, generation: u32, term: Term },
-    /// A voter says something when its monotonic clock shows this; `beat` names the heartbeat that it has just heard.
-    Voter { node: usize, at: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
+    /// A node has read the configuration log up to one entry, and its own copy of it ends with another.
+    LogEnds { node: usize, read: EntryId, last: EntryId },
+    /// A voter says something when its monotonic clock shows `read`; `beat` names the heartbeat that it has just heard.
+    Voter { node: usize, at: u64, read: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
     /// A node puts a record among its data, and is no home of its key.
     Strays { node: usize, key: usize },
 

@@ -78,6 +78,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         (_, 1) => crowd(plan, stream),
         (_, 2) if may_lose => lose_rows(plan, stream),
         (_, 3) if options.allows(FaultKind::SlowDisk) => hold_up(plan, stream),
+        (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => cut_off_two(plan, stream),
         _ => {}
     }
     // Who was left out for being slow is let in again after a hundred elections.
@@ -107,7 +108,11 @@ fn crowd(plan: &mut Plan, stream: &mut Stream) {
 fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
     // Nobody is left out for slow messages: the last copy must not be the one that loses something.
     let election = plan.shape.patience.election.max(2_000_000);
-    plan.shape.patience.election = election;
+    let patience = &mut plan.shape.patience;
+    // Such a run lasts for minutes: at the pace of a short one it would be a million probes, and nothing else.
+    let slower = election / patience.election;
+    (patience.election, patience.probe) = (election, (patience.probe * slower).min(election / 2));
+    patience.repair = (patience.repair * slower).min(election / 2);
     plan.faults.clear();
     let n = NodeId(stream.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
     let mut at = plan.ops.iter().map(|op| op.at).min().unwrap_or(0);
@@ -127,8 +132,7 @@ fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
         }
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(at);
-    plan.ops.sort_by_key(|op| (op.at, op.op));
-    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+    put_in_order(plan);
 }
 
 /// A disk takes so long for what clients write that its node is left out, though it answers as ever.
@@ -148,6 +152,29 @@ fn slow_down(plan: &mut Plan, stream: &mut Stream) {
     plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
     let slow = stream.below(u64::from(plan.shape.cluster.nodes)) as usize;
     plan.shape.clocks[slow].drift_ppm = -500_000;
+}
+
+/// Nobody has a lease, and whoever is cut off still hears one other, who knows no more than he does.
+fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
+    plan.faults.clear();
+    ask_while_cut(plan, stream, true);
+    plan.shape.patience.lease = 0;
+    for record in &mut plan.faults {
+        if let Fault::Partition { a, b, .. } = &mut record.fault {
+            a.push(b.remove(stream.below(b.len() as u64) as usize));
+        }
+    }
+    // It takes longer to leave out two.
+    let election = plan.shape.patience.election;
+    for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
+        op.at += stream.below(2 * election);
+    }
+    put_in_order(plan);
+}
+
+fn put_in_order(plan: &mut Plan) {
+    plan.ops.sort_by_key(|op| (op.at, op.op));
+    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
 }
 
 /// Now and then a node is cut off, from everybody or from one other alone, and is asked at the moments when the others may have gone on
@@ -178,6 +205,5 @@ fn ask_while_cut(plan: &mut Plan, stream: &mut Stream, from_all: bool) {
         }
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(at + 5 * election);
-    plan.ops.sort_by_key(|op| (op.at, op.op));
-    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+    put_in_order(plan);
 }

@@ -2,8 +2,9 @@
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
+use quorate_core::id::NodeId;
 use quorate_core::keyspace::Levels;
-use quorate_traces::{Fault, FaultRecord, Plan};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 const MS: u64 = 1_000;
 
@@ -73,4 +74,24 @@ pub(super) fn cut(plan: &mut Plan, cuts: Vec<(u64, u64)>) {
     let cut = |(at, until)| FaultRecord { at, fault: Fault::HomesCut { key: key.clone(), until } };
     plan.faults.extend(cuts.into_iter().map(cut));
     plan.faults.sort_by_key(|record| record.at);
+}
+
+/// Now and then nothing goes wrong but this: a home is away, and the disks of the others run full between a write and the note of it.
+pub(super) fn fill_disks(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    let shape = &mut plan.shape;
+    let is_plain = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes == 3;
+    let may = [FaultKind::Partition, FaultKind::DiskFull].into_iter().all(|kind| options.allows(kind));
+    let (Some(first), Some(last)) = (plan.ops.first(), plan.ops.last()) else { return };
+    if options.scenario != Scenario::Default || !is_plain || !may || !stream.one_in(24) {
+        return;
+    }
+    let until = last.at + 2 * shape.patience.request;
+    // A node learns that its disk is full when it flushes.
+    (shape.disk.flush_after_batches, shape.patience.repair) = (1, 0);
+    shape.phases.heal_at = shape.phases.heal_at.max(until);
+    let (away, others) = (NodeId(3), [NodeId(1), NodeId(2)]);
+    let at = stream.between(first.at, last.at.max(first.at + 1));
+    let cut = FaultRecord { at, fault: Fault::Partition { a: vec![away], b: others.to_vec(), until } };
+    plan.faults = vec![cut];
+    plan.faults.extend(others.map(|n| FaultRecord { at, fault: Fault::DiskFull { n, until } }));
 }

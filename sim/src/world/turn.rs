@@ -88,7 +88,7 @@ impl Hosts {
                 self.check_equal(cx, node, *asker, sums);
             }
             if let Effect::Send { message: Message { body: Body::ConfigLog(said), .. }, .. } = &effect {
-                cx.see(Seen::Voter { node, at: read.monotonic, beat, said });
+                cx.see(Seen::Voter { node, at: cx.now, read: read.monotonic, beat, said });
             }
             self.perform(cx, node, effect, ended);
         }
@@ -307,6 +307,9 @@ impl Hosts {
                 let cluster = self.all[node].cluster();
                 let cluster = cluster.expect("it has just changed").settled();
                 cx.see(Seen::Configured { node, cluster: &cluster });
+                if let Some(last) = self.all[node].running().and_then(|running| running.node.last_entry()) {
+                    cx.see(Seen::LogEnds { node, read: cluster.last_read(), last });
+                }
                 self.serves(cx, node, &cluster);
                 cx.said.push(Said::Configured { node: node as u32, epoch, cluster });
             }
