@@ -464,7 +464,7 @@ impl Facts {
                 "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
                 "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
                 "clock_jumps": chaos.count(Kind::Clock),
-                "memory_early_bytes": chaos.memory.early, "memory_end_bytes": chaos.memory.end,
+                "memory_early_bytes": chaos.memory.early, "memory_end_bytes": chaos.memory.end(),
                 "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
                 "restarts": chaos.restarts.len(), "costs": chaos.costs.object(),
             })),

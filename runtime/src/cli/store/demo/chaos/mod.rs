@@ -170,7 +170,6 @@ impl<'a> Chaos<'a> {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.recover().await?;
-        self.done.memory.end(self.cluster);
         self.done.findings.extend(self.done.memory.finding());
         self.done.restarts = self.restarts.borrow().clone();
         Ok(self.done)
