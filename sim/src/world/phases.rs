@@ -461,7 +461,9 @@ fn rest_or_read_on(
 ) -> Phase {
     let by_one = cx.plan.shape.phases.last_reads == LastReads::OneNode;
     let is_read = cx.plan.shape.phases.last_reads != LastReads::Nobody;
-    let is_again = |key: usize| is_read && (by_one || cx.keys[key].register);
+    // A damaged copy is compared with nobody, and may have come to count since the key was read.
+    let is_again =
+        |key: usize| is_read && (by_one || cx.keys[key].register || has_harmed_home(cx, hosts, service, key));
     let differs = |key: &usize| is_again(*key) && !cx.oracles.agree(*key, &finals(cx, hosts, service, *key));
     let differing: Vec<usize> = (0..cx.keys.len()).filter(differs).collect();
     if differing.is_empty() {
