@@ -339,6 +339,7 @@ fn judge_what_is_held(cx: &mut Context, hosts: &Hosts, service: &Service) {
         let held = finals(cx, hosts, service, key);
         let alike =
             alike && !(service.moves(&cx.keys[key].key) && cx.plan.shape.phases.last_reads == LastReads::Nobody);
+        let alike = alike && !may_spread(cx, hosts, service, key);
         cx.see(if unread { Seen::Unread { key, held: &held } } else { Seen::Final { key, held: &held, alike } });
     }
 }
@@ -443,7 +444,7 @@ fn rest(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Se
     let (healed, before) = hosts.healed;
     let (span, ops) = (cx.now - healed, clients.count() as u64);
     cx.see(Seen::Calmed { span, ops, sent: hosts.sent.since(before) });
-    if !compares(cx) {
+    if !compares(cx) || (0..cx.keys.len()).any(|key| may_spread(cx, hosts, service, key)) {
         return idle(cx, clients, hosts, service, deadline);
     }
     hosts.compare(cx);
@@ -494,6 +495,17 @@ fn finals<'a>(cx: &Context, hosts: &'a Hosts, service: &Service, key: usize) -> 
         Some((home, running.store.tree().record(&facts.row())))
     });
     held.collect()
+}
+
+/// Whether a home for which nobody has waited can read more of a key than some sound one holds. By which of its rows are damaged it
+/// brings that to the others at any time, or never.
+fn may_spread(cx: &Context, hosts: &Hosts, service: &Service, key: usize) -> bool {
+    let (row, sound) = (cx.keys[key].row(), finals(cx, hosts, service, key));
+    let is_harmed = |home: &usize| hosts.has(*home, &row) && sound.iter().all(|(other, _)| other != home);
+    let is_more =
+        |more: &Record| sound.iter().any(|(_, held)| held.is_none_or(|held| !held.summary().covers(&more.summary())));
+    let harmed = service.counted_homes(&cx.keys[key].key).into_iter().filter(is_harmed);
+    harmed.filter_map(|home| hosts.all[home].tree().record(&row)).any(is_more)
 }
 
 fn unfinished(clients: &Clients, hosts: &Hosts, service: &Service) -> String {
