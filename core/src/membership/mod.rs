@@ -330,6 +330,7 @@ impl Membership {
             let boot = cx.shared.accepted.get(&node).map_or(Boot(0), |&(_, boot)| boot);
             let rank = rank.max(Rank { life, boot, denials: 0 });
             self.learn(cx, Rumour { of: node, rank, presence: Presence::Suspect, by: cx.shared.me });
+            self.rumours.still_suspects(node);
         }
     }
 

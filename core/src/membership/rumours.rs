@@ -82,7 +82,7 @@ impl Rumours {
         let known = self.of(rumour.of);
         if (rumour.rank, rumour.presence) <= (known.rank, known.presence) {
             // Whoever says something old has not heard what is newer: the answer to him tells that, however often it was told.
-            if rumour.rank < known.rank {
+            if (rumour.rank, rumour.presence) < (known.rank, known.presence) {
                 self.fresh.insert(rumour.of);
             }
             return false;
@@ -108,6 +108,13 @@ impl Rumours {
     pub(super) fn say(&mut self, Rumour { of, rank, presence, .. }: Rumour) {
         self.known.insert(of, Known { rank, presence, told: 0 });
         self.fresh.insert(of);
+    }
+
+    /// A suspect is silent again: that is told once more. The word that he is down may have passed this node by, and comes back then.
+    pub(super) fn still_suspects(&mut self, node: NodeId) {
+        if self.suspects.contains_key(&node) {
+            self.fresh.insert(node);
+        }
     }
 
     /// Which suspect to ask next: the one whom this node has asked least since, and of those the first.
