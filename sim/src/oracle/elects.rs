@@ -24,15 +24,16 @@ impl Elects {
 
     /// A voter says something, at that true time.
     pub(super) fn says(&mut self, at: u64, said: &ConfigLogMessage) -> Judgement {
-        let Some((from, until)) = self.span else { return Ok(()) };
-        if at > until {
-            let words = format!("all voters but one have heard each other for {} µs, and have no leader", until - from);
-            return broken(Property::Liveness, words);
-        }
-        if at >= from && matches!(said, ConfigLogMessage::Heard { .. }) {
-            self.span = None;
-        }
+        self.at(at)?;
+        self.span.take_if(|(from, _)| at >= *from && matches!(said, ConfigLogMessage::Heard { .. }));
         Ok(())
+    }
+
+    /// Time passes, though voters may say nothing at all.
+    pub(super) fn at(&self, at: u64) -> Judgement {
+        let Some((from, until)) = self.span.filter(|(_, until)| at > *until) else { return Ok(()) };
+        let words = format!("all voters but one have heard each other for {} µs, and have no leader", until - from);
+        broken(Property::Liveness, words)
     }
 }
 

@@ -452,7 +452,7 @@ impl Oracles {
                 docket.enter(None, None, self.presence.finds(at, by, node, is_gone))
             }
             Seen::Gossips { by, rumours } => docket.enter(None, None, self.presence.says(by, rumours)),
-            Seen::Time { at } => docket.enter(None, None, self.presence.at(at)),
+            Seen::Time { at } => docket.enter(None, None, self.presence.at(at).and(self.elects.at(at))),
             Seen::Unplanned => {
                 // These know from the plan that nothing else goes wrong.
                 self.elects = Elects::default();
