@@ -295,6 +295,12 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     plan
 }
 
+/// Operations have other times now: they are sorted and numbered by those.
+fn put_in_order(plan: &mut Plan) {
+    plan.ops.sort_by_key(|op| (op.at, op.op));
+    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 //! A chain goes on with a single member if it must, and then a single disk holds what was acknowledged. So there are chains only where
 //! no disk is harmed for good, or one and nothing else happens. Their members answer reads alone where clocks run as leases need it.
 
-use super::{DrawOptions, Scenario};
+use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_core::keyspace::Mode;
@@ -170,11 +170,6 @@ fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
         op.at += stream.below(2 * election);
     }
     put_in_order(plan);
-}
-
-fn put_in_order(plan: &mut Plan) {
-    plan.ops.sort_by_key(|op| (op.at, op.op));
-    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
 }
 
 /// Now and then a node is cut off, from everybody or from one other alone, and is asked at the moments when the others may have gone on

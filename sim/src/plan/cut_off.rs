@@ -3,7 +3,7 @@
 //! With more trouble than that nobody can say which request has to be served. Here it can be said of each, and
 //! [`crate::oracle`] does.
 
-use super::{DrawOptions, Scenario};
+use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_core::keyspace::Levels;
@@ -68,6 +68,5 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         op.at = stream.between(first, until);
         op.forged = None;
     }
-    plan.ops.sort_by_key(|op| (op.at, op.op));
-    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+    put_in_order(plan);
 }

@@ -1,6 +1,6 @@
 //! Drawing who may stand in for homes, how much nodes may keep for them, and how much may be on its way to one of them.
 
-use super::{DrawOptions, Scenario};
+use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_core::keyspace::Levels;
@@ -60,8 +60,7 @@ pub(super) fn gather(plan: &mut Plan, stream: &mut Stream) -> Vec<(u64, u64)> {
             op.key = first.key.clone();
         }
     }
-    plan.ops.sort_by_key(|op| (op.at, op.op));
-    plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+    put_in_order(plan);
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(at);
     cuts
 }

@@ -1,7 +1,7 @@
 //! Drawing what seldom comes together by itself: records longer than a sector, several writers of one key at one moment, and
 //! a disk that fails one way after the other while its node is asked.
 
-use super::DrawOptions;
+use super::{DrawOptions, put_in_order};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_traces::names::Blob;
@@ -14,8 +14,7 @@ pub(super) fn draw_work(plan: &mut Plan, stream: &mut Stream) {
     }
     if stream.one_in(4) {
         (0..stream.between(1, 4)).for_each(|_| crowd(plan, stream));
-        plan.ops.sort_by_key(|op| (op.at, op.op));
-        plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
+        put_in_order(plan);
     }
 }
 
