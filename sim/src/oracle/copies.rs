@@ -68,7 +68,9 @@ impl Copies {
                 // Of a register one source in every majority is enough.
                 let others = replicas.old_homes().filter(|other| other.node != home.node).count();
                 let spared = if facts.register { others.saturating_sub(facts.n().div_ceil(2).into()) } else { 0 };
-                let filling = filling.unwrap_or_else(|| Filling { life: home.life, owed: owed.collect(), spared });
+                let mut filling = filling.unwrap_or_else(|| Filling { life: home.life, owed: owed.collect(), spared });
+                // A home that has moved away meanwhile is no source: what was acknowledged is with those that stay or came.
+                filling.owed.retain(|(source, _)| replicas.old_homes().any(|home| index(home) == *source));
                 self.filling.insert((key, index(home)), filling);
             } else if let Some(Filling { owed, spared, .. }) = filling {
                 let held = durable.held(index(home), key);
