@@ -12,6 +12,7 @@
 use crate::id::{GroupId, Key, PartitionId};
 use crate::version::Record;
 use bytes::{BufMut, Bytes, BytesMut};
+use core::cmp::Ordering;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ impl RowKind {
 }
 
 /// All rows of one kind in one partition of one group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RowRange {
     /// What they are.
     pub kind: RowKind,
@@ -86,6 +87,21 @@ pub struct RowRange {
     pub group: GroupId,
     /// Which partition of it.
     pub partition: PartitionId,
+}
+
+/// Field by field, in one comparison: every look at a row compares a dozen ranges.
+impl Ord for RowRange {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let number = |of: &Self| (of.kind as u32) << 24 | u32::from(of.group.0) << 16 | u32::from(of.partition.0);
+        number(self).cmp(&number(other))
+    }
+}
+
+impl PartialOrd for RowRange {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// The name of one row.

@@ -196,18 +196,55 @@ impl From<HintTimer> for Timer {
     }
 }
 
+/// So many protocols have timers, and none more kinds of them than so many.
+const PROTOCOLS: usize = 12;
+const KINDS_MAX: usize = 3;
+
+/// Where the deadline of a timer is kept.
+enum Slot {
+    /// By protocol and kind.
+    Single(usize, usize),
+    Request(RequestId),
+}
+
+impl Timer {
+    fn slot(self) -> Slot {
+        match self {
+            Self::Identity(kind) => Slot::Single(0, kind as usize),
+            Self::Configuration(kind) => Slot::Single(1, kind as usize),
+            Self::Coordinator(CoordinatorTimer::Wall) => Slot::Single(2, 0),
+            Self::Coordinator(CoordinatorTimer::Request(request)) => Slot::Request(request),
+            Self::Hints(kind) => Slot::Single(3, kind as usize),
+            Self::Repair(kind) => Slot::Single(4, kind as usize),
+            Self::Expiry(kind) => Slot::Single(5, kind as usize),
+            Self::ConfigLog(kind) => Slot::Single(6, kind as usize),
+            Self::Membership(kind) => Slot::Single(7, kind as usize),
+            Self::Refill(kind) => Slot::Single(8, kind as usize),
+            Self::Vacate(kind) => Slot::Single(9, kind as usize),
+            Self::Chain(kind) => Slot::Single(10, kind as usize),
+            Self::Losses(kind) => Slot::Single(11, kind as usize),
+        }
+    }
+}
+
 /// The table of what is due when.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Timers {
     soonest: BTreeSet<(Instant, Timer)>,
-    deadlines: BTreeMap<Timer, Instant>,
+    /// Invariants ask for these after every input, so they are not searched for among those of all open requests.
+    singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
+    requests: BTreeMap<RequestId, Instant>,
 }
 
 impl Timers {
     /// Sets or moves a timer.
     pub fn set(&mut self, timer: impl Into<Timer>, at: Instant) {
         let timer = timer.into();
-        if let Some(before) = self.deadlines.insert(timer, at) {
+        let before = match timer.slot() {
+            Slot::Single(protocol, kind) => self.singles[protocol][kind].replace(at),
+            Slot::Request(request) => self.requests.insert(request, at),
+        };
+        if let Some(before) = before {
             self.soonest.remove(&(before, timer));
         }
         self.soonest.insert((at, timer));
@@ -216,24 +253,24 @@ impl Timers {
     /// Forgets a timer; nothing happens if it is not set.
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
-        if let Some(at) = self.deadlines.remove(&timer) {
+        if let Some(at) = self.take_deadline(timer) {
             self.soonest.remove(&(at, timer));
+        }
+    }
+
+    fn take_deadline(&mut self, timer: Timer) -> Option<Instant> {
+        match timer.slot() {
+            Slot::Single(protocol, kind) => self.singles[protocol][kind].take(),
+            Slot::Request(request) => self.requests.remove(&request),
         }
     }
 
     /// Whether a timer is set.
     pub fn is_set(&self, timer: impl Into<Timer>) -> bool {
-        self.deadlines.contains_key(&timer.into())
-    }
-
-    /// How many timers are set.
-    pub fn len(&self) -> usize {
-        self.deadlines.len()
-    }
-
-    /// Whether none is set.
-    pub fn is_empty(&self) -> bool {
-        self.deadlines.is_empty()
+        match timer.into().slot() {
+            Slot::Single(protocol, kind) => self.singles[protocol][kind].is_some(),
+            Slot::Request(request) => self.requests.contains_key(&request),
+        }
     }
 
     /// When the soonest timer is due.
@@ -248,7 +285,7 @@ impl Timers {
             return None;
         }
         self.soonest.pop_first();
-        self.deadlines.remove(&timer);
+        self.take_deadline(timer);
         Some(timer)
     }
 }
@@ -281,6 +318,18 @@ mod tests {
         assert_eq!(due, [request(3), request(1), request(2)]);
         assert_eq!(timers.next_deadline(), Some(at(9)));
         timers.cancel(IdentityTimer::Introduce);
-        assert!(timers.is_empty());
+        assert_eq!(timers.next_deadline(), None);
+    }
+
+    #[test]
+    fn no_two_timers_share_a_slot() {
+        // Whatever two bytes can name is every timer but those of requests, also one that is added later.
+        let names = (0..128).flat_map(|protocol| (0..128).map(move |kind| [protocol, kind]));
+        let mut timers = Timers::default();
+        for timer in names.filter_map(|name| postcard::from_bytes::<Timer>(&name).ok()) {
+            assert!(!timers.is_set(timer), "{timer:?}");
+            timers.set(timer, at(1));
+        }
+        assert!(timers.singles.iter().all(|kinds| kinds[0].is_some()));
     }
 }

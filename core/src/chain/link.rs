@@ -358,6 +358,9 @@ impl Link {
 
     /// Updates that the disk has not taken: they are to be written once more.
     pub(super) fn take_failed(&mut self) -> Vec<u64> {
+        if self.failing.is_none() {
+            return Vec::new();
+        }
         let failed = self.updates.iter_mut().filter(|(_, held)| held.disk == OnDisk::Failed);
         failed.map(|(place, held)| (held.disk = OnDisk::Writing, *place).1).collect()
     }

@@ -33,14 +33,12 @@ impl Hosts {
     /// Hands an input to a node, carries out what follows, and hands it the reads that end at once.
     pub(crate) fn feed(&mut self, cx: &mut Context, node: usize, input: Input) {
         let mut ended = Ended::new();
-        let mut next = Some(input);
-        while let Some(input) = next {
-            if !self.turn(cx, node, input, &mut ended) {
-                return;
-            }
-            let Some(running) = self.all[node].running() else { return };
+        let mut lives = self.turn(cx, node, input, &mut ended);
+        loop {
+            let Some(running) = self.all[node].running().filter(|_| lives) else { return };
+            let Some((token, outcome)) = ended.pop_front() else { break };
             let synced = running.store.synced();
-            next = ended.pop_front().map(|(token, outcome)| Input::Stored { token, outcome, synced });
+            lives = self.turn(cx, node, Input::Stored { token, outcome, synced }, &mut ended);
         }
         self.seal(cx, node);
         self.wake_later(cx, node);
@@ -74,10 +72,7 @@ impl Hosts {
         if effects.as_slice().iter().any(is_set_back) {
             cx.see(Seen::SetBack { node, read });
         }
-        for (done, effect) in effects.drain().enumerate() {
-            if fatal == Some(done) {
-                break;
-            }
+        for effect in effects.drain().take(fatal.unwrap_or(usize::MAX)) {
             if let (true, Effect::Reply { call, response }) = (told_of_epochs, &effect) {
                 let outcome = &response.outcome;
                 cx.see(Seen::AnsweredForEpochs { node, call: call.sequence as usize, outcome });
