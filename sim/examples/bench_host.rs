@@ -14,22 +14,85 @@
 
 use bytes::Bytes;
 use quorate_core::config::{Config, Founding, Member};
+use quorate_core::durable::StoreError;
 use quorate_core::id::{CallId, ClusterId, Key, LogPosition, NodeId};
 use quorate_core::input::{ClientRequest, Command, Lifetime};
 use quorate_core::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::store::MapTree;
+use quorate_core::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::store::{Piece, Tree, TreeBatch, carry_out};
 use quorate_core::time::{Duration, Instant, Now, WallTime};
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use slab::Slab;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashMap};
+use std::hash::{BuildHasherDefault, Hasher};
 
 const SERVERS: u32 = 5;
 const KEYS: u64 = 10_000;
 
+/// A hash table, as those have that this is compared with. It is never walked, so its order decides nothing.
+#[derive(Default)]
+struct Rows {
+    all: HashMap<Row, RowValue, BuildHasherDefault<Folded>>,
+    applied: LogPosition,
+}
+
+impl Tree for Rows {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        Ok(self.all.get(row).cloned())
+    }
+
+    fn scan(&self, range: RowRange, _: Option<&Bytes>, _: u32) -> Result<Piece, StoreError> {
+        assert!(range.kind != RowKind::Data, "nobody lists keys here, and there are no hints or values that end");
+        Ok(Piece::default())
+    }
+
+    fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
+        for (row, value) in batch.rows {
+            match value {
+                Some(value) => self.all.insert(row, value),
+                None => self.all.remove(&row),
+            };
+        }
+        self.applied = batch.applied;
+        Ok(())
+    }
+
+    fn cut(&self) -> Result<LogPosition, StoreError> {
+        Ok(self.applied)
+    }
+}
+
+/// One multiplication for each 8 bytes: keys here are numbers that nobody chose to collide.
+#[derive(Default)]
+struct Folded(u64);
+
+impl Hasher for Folded {
+    fn write(&mut self, bytes: &[u8]) {
+        for chunk in bytes.chunks(8) {
+            let mut word = [0; 8];
+            word[..chunk.len()].copy_from_slice(chunk);
+            self.write_u64(u64::from_le_bytes(word));
+        }
+    }
+    fn write_u8(&mut self, byte: u8) {
+        self.write_u64(u64::from(byte));
+    }
+    fn write_u64(&mut self, word: u64) {
+        let wide = u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15;
+        self.0 = wide as u64 ^ (wide >> 64) as u64;
+    }
+    fn write_usize(&mut self, word: usize) {
+        self.write_u64(word as u64);
+    }
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 struct Host {
     node: Node,
-    rows: MapTree,
+    rows: Rows,
     wake: Option<Instant>,
 }
 
@@ -118,8 +181,8 @@ impl World {
                 }
                 Effect::Store { token, op } => {
                     let host = &mut self.hosts[to as usize];
-                    let outcome = host.rows.carry_out(op);
-                    let synced = LogPosition(host.rows.applied().0);
+                    let outcome = carry_out(&mut host.rows, op);
+                    let synced = host.rows.applied;
                     self.after(0, to, Input::Stored { token, outcome, synced });
                 }
                 Effect::Reply { call, .. } => {
@@ -146,10 +209,12 @@ fn world() -> World {
     let all = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
     let members = (1..=SERVERS).map(member).collect();
     let founding = Founding::checked(ClusterId(1), members, 256, 3, vec![all]).expect("a cluster that can be");
+    // Homes are not compared: that takes rows in order.
+    let config = Config { repair_interval: Duration::ZERO, ..Config::default() };
     let hosts = (1..=SERVERS)
         .map(|id| Host {
-            node: Node::found(NodeId(id), founding.clone(), Config::default(), u64::from(id)),
-            rows: MapTree::default(),
+            node: Node::found(NodeId(id), founding.clone(), config.clone(), u64::from(id)),
+            rows: Rows::default(),
             wake: None,
         })
         .collect();
@@ -164,7 +229,7 @@ fn world() -> World {
         deliveries: 0,
         done: 0,
         ops: 0,
-        effects: Effects::default(),
+        effects: Effects::of_results(),
         keys,
     }
 }
