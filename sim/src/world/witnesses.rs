@@ -105,7 +105,9 @@ impl Witnesses {
 
     /// A message arrives.
     pub(crate) fn hears(&mut self, node: usize, of: usize, sender: &Sender) {
-        if let Some(known) = self.known.get_mut(&(node, of)).filter(|known| known.accepted == Some(sender.boot)) {
+        // Each life counts its boots anew, and a late message of an earlier one is not heard.
+        let is_accepted = |known: &&mut Known| (known.life, known.accepted) == (sender.incarnation, Some(sender.boot));
+        if let Some(known) = self.known.get_mut(&(node, of)).filter(is_accepted) {
             known.heard = known.heard.max(sender.position);
         }
     }
