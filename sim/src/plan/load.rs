@@ -15,8 +15,9 @@ pub(super) fn draw(plan: &mut Plan, stream: &mut Stream) {
     if !stream.one_in(6) || !are_single {
         return;
     }
-    let is_taken = |op: &&Op| op.value.as_ref().is_none_or(|value| value.0.len() <= patience.value_bytes_max as usize);
-    let bytes = |op: &Op| op.key.0.len() as u64 + op.value.as_ref().map_or(0, |value| value.0.len() as u64);
-    let largest = plan.ops.iter().filter(is_taken).map(|op| bytes(op).max(op.key.0.len() as u64 + CLOSING_BYTES)).max();
-    patience.waiting_bytes_max = largest.unwrap_or(1).max(1) * stream.pick(&[1, 2, 4]);
+    // A value that is too long takes no room, but its key is written in the end like any other.
+    let is_taken = |bytes: &u64| *bytes <= u64::from(patience.value_bytes_max);
+    let value = |op: &Op| op.value.as_ref().map(|value| value.0.len() as u64).filter(is_taken).unwrap_or(0);
+    let largest = plan.ops.iter().map(|op| op.key.0.len() as u64 + value(op).max(CLOSING_BYTES)).max();
+    patience.waiting_bytes_max = largest.unwrap_or(1) * stream.pick(&[1, 2, 4]);
 }
