@@ -83,6 +83,22 @@ fn a_restart_forgets_no_hint() {
 }
 
 #[test]
+fn notes_that_a_full_disk_would_not_delete_go_later() {
+    let mut cluster = Cluster::new(3);
+    let keys = write_some(&mut cluster, 3);
+    let notes = |cluster: &Cluster| cluster.hosts[&1].disk.count(RowKind::Missed);
+    cluster.hosts.get_mut(&1).unwrap().keeps_notes = true;
+    cluster.heal();
+    cluster.run_for(Duration::from_secs(3));
+    assert!(is_everywhere(&cluster, &keys.iter().map(String::as_str).collect::<Vec<_>>()));
+    assert_eq!(notes(&cluster), 3);
+    cluster.hosts.get_mut(&1).unwrap().keeps_notes = false;
+    cluster.run_for(Duration::from_secs(3));
+    assert_eq!(notes(&cluster), 0);
+    assert!(cluster.hosts[&1].node.hints().is_empty());
+}
+
+#[test]
 fn who_misses_more_than_there_is_room_for_gets_everything_where_copies_are_not_compared() {
     let config = Config { hint_bytes_max: 80, repair_interval: Duration::ZERO, ..told_of_changes() };
     let mut cluster = Cluster::with(3, config);

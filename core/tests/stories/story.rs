@@ -6,13 +6,13 @@
 use bytes::Bytes;
 use quorate_core::cluster::{Change, ClusterState, PartitionConfig};
 use quorate_core::config::{Config, Founding, Member};
-use quorate_core::durable::StoreOp;
+use quorate_core::durable::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::effect::{ClientResponse, Notice, Outcome};
 use quorate_core::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, StoreToken};
 use quorate_core::input::{ClientRequest, Command, Lifetime};
 use quorate_core::keyspace::{Consistency, Keyspace, Mode};
 use quorate_core::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
-use quorate_core::row::Row;
+use quorate_core::row::{Row, RowKind};
 use quorate_core::store::{self, MapTree};
 use quorate_core::time::{Duration, Instant, Now, WallTime};
 use quorate_core::version::{CausalContext, Hlc, Record, Version};
@@ -28,6 +28,8 @@ pub(crate) struct Host {
     pub(crate) holds_back: bool,
     /// What it holds back becomes durable with the next step of time.
     pub(crate) is_slow: bool,
+    /// Its disk is full whenever a note of what a home has missed is to be deleted.
+    pub(crate) keeps_notes: bool,
     pub(crate) wall_ahead: i64,
     /// What it would have heard while it stands still.
     unheard: Option<Vec<Input>>,
@@ -45,6 +47,7 @@ impl Host {
             notices,
             holds_back: false,
             is_slow: false,
+            keeps_notes: false,
             wall_ahead: 0,
             unheard: None,
             up: true,
@@ -246,8 +249,12 @@ impl Cluster {
     /// Everything that `id` asked of its storage becomes durable, in order.
     pub(crate) fn release_storage(&mut self, id: u32) {
         while let Some((token, op)) = self.hosts.get_mut(&id).unwrap().held_back.pop_front() {
+            let deletes_note = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
+            let is_refused = self.hosts[&id].keeps_notes
+                && matches!(&op, StoreOp::Apply { steps } if steps.iter().any(deletes_note));
             let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
-            let outcome = disk.carry_out(op);
+            let outcome =
+                if is_refused { StoreOutcome::Failed { error: StoreError::Full } } else { disk.carry_out(op) };
             let synced = LogPosition(disk.applied().0);
             self.handle(id, Input::Stored { token, outcome, synced });
         }
