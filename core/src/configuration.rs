@@ -94,9 +94,10 @@ impl Configuration {
         self.file(cx);
     }
 
-    /// A peer tells what has become of the cluster, to a node that has missed more changes than anybody keeps.
+    /// A peer tells what has become of the cluster, to a node that has missed more changes than anybody keeps. It is taken even
+    /// where there is no room: the log hears nothing new until it is filed, and so tells of one at a time.
     pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>, up: EntryId, rows: Vec<ClusterRow>) {
-        if up.epoch >= self.next(cx.shared) && self.has_room() {
+        if up.epoch >= self.next(cx.shared) {
             self.waiting.push_back(Entry::Caught { up, rows });
             self.file(cx);
         }
@@ -258,7 +259,7 @@ impl Configuration {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.waiting.len() <= WAITING_MAX + 1);
+        assert!(self.waiting.len() <= WAITING_MAX + 2, "beyond the bound: one that the disk refused, and one snapshot");
         let is_woken = || self.filing.is_some() || shared.timers.is_set(ConfigurationTimer::File);
         assert!(self.waiting.is_empty() || is_woken(), "what waits to be filed will be");
     }

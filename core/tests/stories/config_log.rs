@@ -1,7 +1,7 @@
 //! How a cluster decides on its changes itself, told as stories: leaders die and are cut off, and what was decided stays.
 
 use crate::story::{Cluster, value};
-use quorate_core::cluster::{Change, ClusterState};
+use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
 use quorate_core::config::Member;
 use quorate_core::id::{EntryId, Epoch, Incarnation, NodeId, Term};
 use quorate_core::message::{Body, ConfigLogMessage};
@@ -509,4 +509,20 @@ fn who_is_left_decides_alone_where_its_operator_says_so_and_counts_what_there_is
     cluster.crash(1);
     cluster.run_for(SECOND);
     assert_eq!((value(&cluster.get(2, "plain")), value(&cluster.get(3, "reg/x"))), ("a".to_owned(), "b".to_owned()));
+}
+
+#[test]
+fn a_snapshot_is_taken_however_many_changes_wait_for_the_disk() {
+    let mut cluster = Cluster::deciding(3);
+    cluster.run_for(Duration::from_secs(2));
+    let last_read = |cluster: &Cluster| cluster.hosts[&3].node.cluster().unwrap().last_read();
+    let EntryId { term, epoch: after } = last_read(&cluster);
+    let term = Term(term.0 + 1);
+    cluster.hosts.get_mut(&3).unwrap().holds_back = true;
+    let entries = vec![Entry { term, known: after, change: Change::Nothing }; 1_100];
+    cluster.say(1, 3, Body::ConfigLog(ConfigLogMessage::Entries { after, entries }));
+    let read = EntryId { term, epoch: Epoch(2_000) };
+    cluster.say(1, 3, Body::ConfigLog(ConfigLogMessage::State { read, rows: vec![ClusterRow::Read(read)] }));
+    cluster.release_storage(3);
+    assert_eq!(last_read(&cluster), read);
 }
