@@ -8,6 +8,9 @@
 //! Three kinds of requests on keys of 20 bytes with values of 100: puts, linearizable reads, and compare-and-set, which etcd does in a
 //! transaction. Clients spread over all three nodes. First each asks again as soon as it is answered; then all together ask at half the
 //! rate that the slower store reached, and latencies count from when a request was due.
+//!
+//! At last one, two and three members of ours are read from. They share this machine's cores with their clients, so what more members
+//! would bring on machines of their own is told by the processor time of the busiest one.
 
 mod etcd;
 mod ours;
@@ -43,6 +46,21 @@ pub trait Client: Sized + 'static {
 /// Processes that end with this value.
 pub struct Cluster(pub Vec<Child>);
 
+impl Cluster {
+    /// Seconds that each process has been on a processor, with all its threads.
+    fn cpu_seconds(&self) -> Result<Vec<f64>> {
+        let of = |child: &Child| {
+            let mut nanoseconds = 0.0;
+            for thread in std::fs::read_dir(format!("/proc/{}/task", child.id()))? {
+                let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+                nanoseconds += text.split(' ').next().unwrap_or_default().parse::<f64>()?;
+            }
+            Ok(nanoseconds / 1e9)
+        };
+        self.0.iter().map(of).collect()
+    }
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         for child in &mut self.0 {
@@ -59,11 +77,16 @@ struct Measured {
     times: Histogram<u64>,
 }
 
-/// So many clients ask for a while; all together at a rate, or as soon as they are answered.
-async fn run<C: Client>(kind: Kind, clients: usize, rate: Option<f64>, time: Duration) -> Result<Measured> {
+/// So many clients ask so many nodes for a while; all together at a rate, or as soon as they are answered.
+async fn run<C: Client>(
+    kind: Kind,
+    [clients, nodes]: [usize; 2],
+    rate: Option<f64>,
+    time: Duration,
+) -> Result<Measured> {
     let mut connections = Vec::new();
     for number in 0..clients {
-        connections.push(C::connect(number % 3).await?);
+        connections.push(C::connect(number % nodes).await?);
     }
     let begin = Instant::now();
     let asking = connections.into_iter().enumerate().map(|(number, mut client)| {
@@ -119,8 +142,8 @@ fn median(rounds: &[Measured]) -> [f64; 3] {
 async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): (usize, Duration)) -> Result<[f64; 2]> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        ours.push(run::<ours::Node>(kind, clients, rate, time).await.context("quorate")?);
-        theirs.push(run::<etcd::Node>(kind, clients, rate, time).await.context("etcd")?);
+        ours.push(run::<ours::Node>(kind, [clients, 3], rate, time).await.context("quorate")?);
+        theirs.push(run::<etcd::Node>(kind, [clients, 3], rate, time).await.context("etcd")?);
     }
     let ([ours, p50, p99], [theirs, their_p50, their_p99]) = (median(&ours), median(&theirs));
     let how = if rate.is_some() { "at a rate" } else { "" };
@@ -130,6 +153,22 @@ async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): 
         ours / theirs
     );
     Ok([ours, theirs])
+}
+
+/// Reads at so many members, by 16 clients each.
+async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Duration)) -> Result<()> {
+    let mut all = Vec::new();
+    for _ in 0..rounds {
+        let before = cluster.cpu_seconds()?;
+        let rate = run::<ours::Node>(Kind::Get, [16 * members, members], None, time).await?.rate;
+        let share = |(after, before): (f64, f64)| (after - before) / (WARM + time).as_secs_f64();
+        let shares: Vec<f64> = cluster.cpu_seconds()?.into_iter().zip(before).map(share).collect();
+        all.push((rate / shares.iter().copied().fold(0.0, f64::max), rate, shares));
+    }
+    all.sort_by(|a, b| a.0.total_cmp(&b.0));
+    let (by_busiest, rate, shares) = &all[rounds / 2];
+    println!("get at {members} of 3 {rate:>14.0}/s, cores {shares:.2?}: {by_busiest:.0} a second of the busiest");
+    Ok(())
 }
 
 async fn main_here() -> Result<()> {
@@ -152,6 +191,9 @@ async fn main_here() -> Result<()> {
                 compare(kind, clients, Some(ours.min(theirs) / 2.0), (rounds, time)).await?;
             }
         }
+    }
+    for members in 1..=3 {
+        spread(&clusters.0, members, (rounds, time)).await?;
     }
     drop(clusters);
     std::fs::remove_dir_all(folder)?;
