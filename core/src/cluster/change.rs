@@ -230,6 +230,10 @@ impl ClusterState {
     fn lost_copies(&self, epoch: Epoch, node: NodeId) -> impl Iterator<Item = ClusterRow> + '_ {
         self.kept_by(node).map(move |mut config| {
             config.epoch = epoch;
+            // A chain would neither wait for the new copy nor let anybody else in.
+            if self.is_chain(config.group) && config.replicas().chain().joins == Some(node) {
+                config.new.clear();
+            }
             config.begin_anew(node, epoch);
             ClusterRow::Partition(config)
         })

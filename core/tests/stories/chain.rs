@@ -4,6 +4,7 @@ use crate::story::{Cluster, delete, get, key, put, value};
 use bytes::Bytes;
 use quorate_core::Standing;
 use quorate_core::cluster::{Change, ClusterState};
+use quorate_core::config::Member;
 use quorate_core::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::id::{GroupId, NodeId, PartitionId};
 use quorate_core::input::{ClientRequest, Command};
@@ -387,4 +388,24 @@ fn who_does_not_answer_is_asked_for_rows_ever_less() {
     let asked = cluster.heard.iter().filter(|kind| kind.name() == "FetchRows").count();
     // Of 16 partitions; asked every time that a word could have been lost it would be 480.
     assert!((16..240).contains(&asked), "{asked}");
+}
+
+#[test]
+fn who_loses_its_disk_while_it_joins_is_let_in_again() {
+    let mut cluster = Cluster::deciding(3);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.put(1, KEY, "v");
+    crash(&mut cluster, 3);
+    cluster.run_for(Duration::from_secs(3));
+    cluster.lost_kind = Some("Rows");
+    cluster.restart(3);
+    cluster.run_for(Duration::from_secs(2));
+    // Its place is given to the new life before anybody has missed the old one.
+    cluster.come_back_blank(3, 777);
+    let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
+    let member = Member::new(NodeId(3), "z", "r3");
+    cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
+    cluster.lost_kind = None;
+    cluster.run_for(Duration::from_secs(10));
+    assert_eq!((serving(&cluster, 1).len(), cluster.hosts[&3].node.refilling()), (3, 0));
 }
