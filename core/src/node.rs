@@ -1,7 +1,7 @@
 //! One member of the cluster: routes each input to the protocol it belongs to, and decides nothing.
 
 use crate::chain::Chain;
-use crate::cluster::ClusterState;
+use crate::cluster::{Change, ClusterState};
 use crate::config::{Config, Founding};
 use crate::config_log::ConfigLog;
 use crate::configuration::{Configuration, Reconfigured};
@@ -474,6 +474,9 @@ impl Protocols {
             Input::Propose { change } => {
                 // Nobody speaks before its boot is durable. Whoever wants the change asks again.
                 if self.identity.standing() == Standing::Member {
+                    if matches!(change, Change::Alone(_)) {
+                        Identity::doubt_peers(cx);
+                    }
                     self.config_log.propose(cx, change);
                 }
             }

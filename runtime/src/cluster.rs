@@ -499,7 +499,7 @@ impl Cluster {
     pub fn recovering(&self, copies: bool) -> Option<Change> {
         let view = self.view();
         match copies {
-            true => view.state.accepting_loss(),
+            true => view.state.accepting_loss(|node| self.is_reachable(node)),
             false => view.state.as_voter(view.members[view.me].id).map(Change::Alone),
         }
     }

@@ -8,7 +8,7 @@
 
 use super::{Change, ClusterState, Home, PartitionChange, Replicas, Stage, Step};
 use crate::config::Member;
-use crate::id::{GroupId, NodeId, PartitionId};
+use crate::id::{Epoch, GroupId, NodeId, PartitionId};
 use crate::keyspace::{Keyspace, Versions};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -82,17 +82,32 @@ impl ClusterState {
     }
 
     /// What makes copies count that can never be proven whole, since too many were lost with them: one of each such partition, and
-    /// not more than one change can hold. For an operator who accepts that acknowledged writes may be gone.
-    pub fn accepting_loss(&self) -> Option<Change> {
+    /// not more than one change can hold. A move that waits for such copies is given up first. For an operator who accepts that
+    /// acknowledged writes may be gone.
+    pub fn accepting_loss(&self, is_there: impl Fn(NodeId) -> bool) -> Option<Change> {
         let stuck = self.changed_places().filter_map(|(group, partition)| {
             let replicas = self.replicas(group, partition);
-            let home = replicas.old_homes().find(|home| !home.counted)?;
-            let step = Step::Count { node: home.node, life: home.life };
-            let is_stuck = replicas.stage() == Stage::Settled && !self.can_be_filled(group, replicas);
-            is_stuck.then_some(PartitionChange { group, partition, step })
+            if self.can_be_filled(group, replicas) {
+                return None;
+            }
+            let step = match replicas.stage() {
+                Stage::WriteBoth => Step::Abort,
+                Stage::Settled => {
+                    let homes = replicas.old_homes().filter(|home| !home.counted && is_there(home.node));
+                    homes
+                        .max_by_key(|home| self.counted_until(*home))
+                        .map(|Home { node, life, .. }| Step::Count { node, life })?
+                }
+            };
+            Some(PartitionChange { group, partition, step })
         });
         let steps: Vec<PartitionChange> = stuck.take(COUNTED_TOGETHER).collect();
         (!steps.is_empty()).then_some(Change::Partitions(steps))
+    }
+
+    /// When a home was left out that still has what it held until then; absent for one that has come back on an empty disk.
+    fn counted_until(&self, home: Home) -> Option<Epoch> {
+        self.life(home.node).is_none_or(|life| life.admitted < home.life).then_some(home.life)
     }
 
     /// Whether enough copies count to make up for one that was lost: see [`crate::refill`].

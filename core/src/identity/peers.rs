@@ -81,6 +81,13 @@ impl Identity {
         }
     }
 
+    /// Most members are said to be gone, and that may not have been noticed yet: whoever is there has to introduce itself again.
+    pub(crate) fn doubt_peers(cx: &mut Context<'_>) {
+        for (peer, (_, boot)) in core::mem::take(&mut cx.shared.accepted) {
+            cx.send(peer, Body::Identity(IdentityMessage::Stranger { boot }));
+        }
+    }
+
     /// Whether a boot was accepted.
     fn knows(&mut self, cx: &Context<'_>, from: NodeId, Message { sender, .. }: &Message) -> bool {
         if cx.shared.accepted.get(&from) != Some(&(sender.incarnation, sender.boot)) {

@@ -468,50 +468,6 @@ fn who_is_behind_learns_it_from_a_life_that_it_does_not_know_yet() {
 }
 
 #[test]
-fn who_is_left_decides_alone_where_its_operator_says_so_and_counts_what_there_is() {
-    let mut cluster = Cluster::deciding(3);
-    cluster.run_for(SECOND);
-    cluster.put(1, "plain", "a");
-    cluster.put(1, "reg/x", "b");
-    for (wiped, lineage) in [(2, 777), (3, 778)] {
-        cluster.crash(wiped);
-        cluster.come_back_blank(wiped, lineage);
-    }
-    cluster.run_for(SECOND);
-    let admit = |cluster: &mut Cluster, id: u32| {
-        let incarnation = cluster.hosts[&id].node.sender().unwrap().incarnation;
-        let member = Member::new(NodeId(id), "z", format!("r{id}"));
-        cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
-        cluster.run_for(Duration::from_secs(10));
-    };
-    admit(&mut cluster, 2);
-    assert_eq!(cluster.hosts[&2].node.standing(), Standing::Joining, "one of three decides nothing");
-    let alone = Change::Alone(state(&cluster, 1).as_voter(NodeId(1)).unwrap());
-    cluster.say(
-        2,
-        1,
-        Body::ConfigLog(ConfigLogMessage::Propose { known: Epoch(1), change: alone.clone(), is_passed_on: true }),
-    );
-    cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&1].node.leader().1, None, "nobody else can say so");
-    cluster.propose(1, &alone);
-    cluster.run_for(SECOND);
-    admit(&mut cluster, 2);
-    admit(&mut cluster, 3);
-    assert_eq!(state(&cluster, 1).voters().len(), 3);
-    assert!(cluster.hosts[&2].node.refilling() > 0, "of registers a majority may have had more");
-    while let Some(change) = state(&cluster, 1).accepting_loss() {
-        cluster.propose(1, &change);
-        cluster.run_for(SECOND);
-    }
-    cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&2].node.refilling() + cluster.hosts[&3].node.refilling(), 0);
-    cluster.crash(1);
-    cluster.run_for(SECOND);
-    assert_eq!((value(&cluster.get(2, "plain")), value(&cluster.get(3, "reg/x"))), ("a".to_owned(), "b".to_owned()));
-}
-
-#[test]
 fn a_snapshot_is_taken_however_many_changes_wait_for_the_disk() {
     let mut cluster = Cluster::deciding(3);
     cluster.run_for(Duration::from_secs(2));

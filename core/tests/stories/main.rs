@@ -11,6 +11,7 @@ mod membership;
 mod once;
 mod protocols;
 mod reconfiguration;
+mod recovery;
 mod refill;
 mod regions;
 mod repair;

@@ -15,6 +15,8 @@ use crate::cli::units;
 
 /// Nothing was brought for so long: there is nobody who could.
 const QUIET: Duration = Duration::from_secs(5);
+/// Nobody has led for so long: a majority would have elected somebody several times over.
+const LEADERLESS: Duration = Duration::from_secs(4);
 
 /// Go on after most members have lost their data for good: what they alone had acknowledged is given up
 ///
@@ -47,16 +49,13 @@ impl Recover {
         let mut report = self.orders.report().await?;
         let left = self.left(&report)?.clone();
         let (mut lacking, mut since) = (u64::MAX, Instant::now());
-        let mut told: Option<Instant> = None;
+        let mut led = Some(began);
         let is_whole = loop {
-            // Whoever led before is missed a moment after it has gone.
-            let leads = report
-                .members()
-                .iter()
-                .any(|member| word(member, "name") == self.name && !word(&member["node"], "leader").is_empty());
-            if !leads && told.is_none_or(|told| told.elapsed() >= QUIET) {
+            // Once, and not for an election that is under way: a member that decides alone beside a majority splits the cluster.
+            if !self.has_no_leader(&report) {
+                led = led.map(|_| Instant::now());
+            } else if led.take_if(|led| led.elapsed() >= LEADERLESS).is_some() {
                 self.orders.tell(&left, &[b"Q.RECOVER", b"ALONE"]).await?;
-                told = Some(Instant::now());
             }
             let out = |member: &&Value| word(&member["node"], "state") != "ready";
             let asking: Vec<&Value> = report.members().iter().filter(out).collect();
@@ -103,6 +102,11 @@ impl Recover {
                 format!("{document}\n")
             }
         }
+    }
+
+    /// Whether the member that is left answers, and knows of nobody who leads.
+    fn has_no_leader(&self, report: &Report) -> bool {
+        self.left(report).is_ok_and(|left| word(&left["node"], "leader").is_empty())
     }
 
     /// The member that is left, as it tells of itself.
