@@ -280,6 +280,13 @@ pub enum Fact {
         /// By this node's wall.
         since: Hlc,
     },
+    /// So much room is taken, at most, by what is kept of a partition for a home.
+    HintBytes {
+        /// For whom, and of which partition.
+        of: Lacking,
+        /// Of notes and records.
+        bytes: u64,
+    },
 }
 
 /// A node's vote in an election of the configuration log.
@@ -330,6 +337,17 @@ pub struct Lacking {
     pub partition: PartitionId,
 }
 
+impl Lacking {
+    /// The name of a fact about it.
+    fn name(self, fact: &[u8]) -> Bytes {
+        let mut name = BytesMut::from(fact);
+        name.put_u32(self.home.0);
+        name.put_u8(self.group.0);
+        name.put_u16(self.partition.0);
+        name.freeze()
+    }
+}
+
 /// Most facts are shorter, so that writing them down takes its room once.
 const FACT_BYTES: usize = 256;
 
@@ -353,13 +371,8 @@ impl Fact {
                 key.freeze()
             }
             Self::Cluster(row) => row.name(),
-            Self::Hints { of: Lacking { home, group, partition }, .. } => {
-                let mut key = BytesMut::from(&b"hints"[..]);
-                key.put_u32(home.0);
-                key.put_u8(group.0);
-                key.put_u16(partition.0);
-                key.freeze()
-            }
+            Self::Hints { of, .. } => of.name(b"hints"),
+            Self::HintBytes { of, .. } => of.name(b"room"),
             Self::HintsSince { home, .. } => {
                 let mut key = BytesMut::from(&b"since"[..]);
                 key.put_u32(home.0);
@@ -369,7 +382,7 @@ impl Fact {
     }
 
     /// The row of an entry of the configuration log: they stand in their order.
-    pub(crate) fn entry_row(epoch: Epoch) -> Row {
+    pub fn entry_row(epoch: Epoch) -> Row {
         RowRange::own(RowKind::Config).row(Bytes::copy_from_slice(&epoch.0.to_be_bytes()))
     }
 
@@ -456,6 +469,8 @@ pub struct DurableState {
     pub hints: BTreeMap<Lacking, Kept>,
     /// Since when there has been something for each of them.
     pub hints_since: BTreeMap<NodeId, Hlc>,
+    /// How much room each of them takes.
+    pub hint_bytes: BTreeMap<Lacking, u64>,
     /// See [`Vote`].
     pub vote: Vote,
     /// Changes of the cluster that need not be decided yet. Those that were read already mean nothing more.
@@ -481,6 +496,9 @@ impl DurableState {
             }
             Fact::HintsSince { home, since } => {
                 self.hints_since.insert(home, since);
+            }
+            Fact::HintBytes { of, bytes } => {
+                self.hint_bytes.insert(of, bytes);
             }
             Fact::Vote(vote) => self.vote = vote,
             Fact::Entry { epoch, entry } => {

@@ -343,7 +343,7 @@ impl Node {
         }
     }
 
-    /// Bytes of what was kept for them since this boot began, and since when the one waits that has waited longest.
+    /// Bytes of what is kept for them, and since when the one waits that has waited longest.
     pub fn hint_room(&self) -> (usize, Option<Hlc>) {
         match &self.role {
             Role::Named(named) => named.protocols.hints.room(),

@@ -376,9 +376,12 @@ impl Hints {
 
     /// Whether nobody needs what this node keeps of a partition in the place of its homes, once this home has it.
     fn may_clear(&self, cx: &Context<'_>, of: Lacking) -> bool {
-        let place = |of: &Lacking| (of.group, of.partition);
-        let is_home = cx.shared.cluster.replicas(of.group, of.partition).home(cx.shared.me).is_some();
-        !is_home && !self.kept.keys().any(|other| *other != of && place(other) == place(&of))
+        !is_home(cx, of) && self.beside(of).is_none()
+    }
+
+    /// Another home for which something of the same partition is kept.
+    fn beside(&self, of: Lacking) -> Option<Lacking> {
+        self.kept.keys().copied().find(|other| *other != of && *other == Lacking { home: other.home, ..of })
     }
 
     /// A part of what was kept is gone.
@@ -424,9 +427,12 @@ impl Hints {
 
     /// Nothing of a partition is kept for a home any more.
     pub(super) fn lacks_nothing(&mut self, cx: &mut Context<'_>, of: Lacking) {
-        let since = self.drop_kept(of);
-        let steps = Several::of([Step::Delete { row: of.mark() }].into_iter().chain(since).collect());
-        self.apply(cx, steps.expect("one at least"), Purpose::Tidy(of));
+        self.kept.remove(&of);
+        self.compared.remove(&of);
+        let heir = if is_home(cx, of) { None } else { self.beside(of) };
+        let mut more = Vec::new();
+        self.room.free(of, heir, !self.is_kept_for(of.home), &mut more);
+        self.apply(cx, Several { first: Step::Delete { row: of.mark() }, more }, Purpose::Tidy(of));
     }
 
     fn drained(&mut self, cx: &mut Context<'_>, home: NodeId) {
@@ -439,6 +445,11 @@ impl Hints {
             cx.send(home, Body::Hint(HintMessage::Done));
         }
     }
+}
+
+/// Whether this node keeps the partition itself.
+fn is_home(cx: &Context<'_>, of: Lacking) -> bool {
+    cx.shared.cluster.replicas(of.group, of.partition).home(cx.shared.me).is_some()
 }
 
 impl Stands {

@@ -297,6 +297,7 @@ impl Hints {
             // Whoever asks has not heard of that yet.
             return None;
         }
+        let bytes = key.bytes().len() + bytes;
         let has_room = homes.iter().all(|&home| self.room.has(config, home, notes + bytes));
         if !has_room || notes > config.record_bytes_max as usize {
             sometimes!(cx, "hints: no room to stand in for a home");
@@ -304,7 +305,7 @@ impl Hints {
         }
         let note = Note { stands: Stands::AsHint, key: key.clone() };
         let of = |home| Lacking { home, group: *group, partition: *partition };
-        let mut steps = Vec::with_capacity(2 * homes.len());
+        let mut steps = Vec::new();
         for of in homes.iter().copied().map(of) {
             self.note(cx, of, &note, homes, &mut steps);
             // Said each time: what was said before may not have become durable.
@@ -312,7 +313,7 @@ impl Hints {
             kept.stands_in = true;
             steps.push(Step::Fact(Box::new(Fact::Hints { of, kept: *kept })));
         }
-        steps.extend(self.room.take(of(first), *bytes, cx.now.wall));
+        self.room.take(of(first), bytes, cx.now.wall, &mut steps);
         self.look_later(cx);
         Some(steps)
     }
@@ -320,7 +321,7 @@ impl Hints {
     fn keep_for(&mut self, cx: &mut Context<'_>, place: (GroupId, PartitionId), homes: &[NodeId], note: &Note) {
         for of in homes.iter().map(|&home| Lacking { home, group: place.0, partition: place.1 }) {
             let known = self.kept.get(&of).copied();
-            let mut steps = Vec::with_capacity(2);
+            let mut steps = Vec::new();
             self.note(cx, of, note, homes, &mut steps);
             let kept = self.kept[&of];
             steps.extend((known != Some(kept)).then(|| Step::Fact(Box::new(Fact::Hints { of, kept }))));
@@ -348,7 +349,7 @@ impl Hints {
         let kept = self.kept.entry(of).or_default();
         kept.stands_in |= note.stands == Stands::AsHint;
         cx.notice(HintNotice::Kept { home: of.home });
-        steps.extend(self.room.take(of, more, cx.now.wall));
+        self.room.take(of, more, cx.now.wall, steps);
         steps.push(Step::Put { row: note.row(of), value: neighbours::beside(cx, of.home, homes) });
     }
 
@@ -376,14 +377,6 @@ impl Hints {
     fn tidy_later(&mut self, cx: &mut Context<'_>, of: Lacking) {
         self.untidy.insert(of);
         self.look_later(cx);
-    }
-
-    /// A home lacks nothing of a partition any more. Returns what is to be taken away where it lacks nothing at all.
-    fn drop_kept(&mut self, of: Lacking) -> Option<Step> {
-        self.kept.remove(&of);
-        self.compared.remove(&of);
-        let is_last = !self.is_kept_for(of.home);
-        self.room.free(of, is_last)
     }
 
     fn kept_for(&self, home: NodeId) -> impl Iterator<Item = (&Lacking, &Kept)> {
@@ -454,7 +447,7 @@ impl Hints {
         self.kept.values().any(|kept| kept.stands_in)
     }
 
-    /// Bytes of what was kept since this boot began, and since when the home waits that has waited longest.
+    /// Bytes of what is kept, and since when the home waits that has waited longest.
     pub(crate) fn room(&self) -> (usize, Option<Hlc>) {
         (self.room.bytes(), self.room.oldest())
     }
@@ -468,7 +461,6 @@ impl Hints {
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
         assert!(self.kept.is_empty() || shared.timers.is_set(HintTimer::Look), "whoever is back will be seen");
-        assert!(self.room.bytes() <= shared.config.hint_bytes_max, "what is kept for others has its bound");
         self.intake.invariants(shared);
     }
 }

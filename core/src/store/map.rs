@@ -32,9 +32,15 @@ impl MapTree {
         self.ranges.get(&range).into_iter().flat_map(|rows| rows.iter())
     }
 
+    /// The rows of a kind, in order.
+    pub fn of_kind(&self, kind: RowKind) -> impl Iterator<Item = (RowRange, &Bytes, &RowValue)> {
+        let ranges = self.ranges.range(RowRange::own(kind)..).take_while(move |(range, _)| range.kind == kind);
+        ranges.flat_map(|(range, rows)| rows.iter().map(|(key, value)| (*range, key, value)))
+    }
+
     /// How many rows of a kind there are.
     pub fn count(&self, kind: RowKind) -> usize {
-        self.ranges.iter().filter(|(range, _)| range.kind == kind).map(|(_, rows)| rows.len()).sum()
+        self.of_kind(kind).count()
     }
 
     /// How many keys have a value.

@@ -160,6 +160,20 @@ fn who_stays_away_takes_at_most_half_of_the_room() {
 }
 
 #[test]
+fn a_restart_makes_no_room() {
+    let mut cluster = Cluster::with(3, Config { hint_bytes_max: 1_000, ..told_of_changes() });
+    write_some(&mut cluster, 40);
+    let kept =
+        |cluster: &Cluster| (cluster.hosts[&1].disk.count(RowKind::Missed), cluster.hosts[&1].node.hint_room().0);
+    let before = kept(&cluster);
+    cluster.crash(1);
+    cluster.restart(1);
+    cluster.run_for(SECOND + SECOND);
+    assert_eq!(kept(&cluster), before);
+    assert!((450..=500).contains(&before.1), "{before:?}");
+}
+
+#[test]
 fn what_is_written_while_it_is_brought_is_brought_as_well() {
     written_while_brought(told_of_changes());
 }
