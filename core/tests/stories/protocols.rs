@@ -592,6 +592,26 @@ fn an_old_copy_of_a_disk_denies_nothing_before_it_is_found_out() {
 }
 
 #[test]
+fn a_majority_that_has_forgotten_does_not_outrun_the_peer_that_remembers() {
+    let mut cluster = Cluster::new(3);
+    cluster.settle();
+    let copy = cluster.hosts[&1].disk.clone();
+    cluster.answer(2, ClientRequest { consistency: Consistency::All, ..put("k", "a") }).unwrap();
+    cluster.crash(1);
+    // How far a peer's log was is kept in memory.
+    cluster.crash(3);
+    cluster.restart(3);
+    cluster.settle();
+    cluster.hosts.get_mut(&1).unwrap().disk = copy;
+    cluster.restart(1);
+    cluster.deliver_between(1, 3);
+    cluster.deliver_between(3, 1);
+    assert_eq!(cluster.hosts[&1].node.standing(), Standing::Returning);
+    cluster.settle();
+    assert!(matches!(cluster.hosts[&1].node.standing(), Standing::Blank(_)));
+}
+
+#[test]
 fn who_needs_one_answer_gets_it_from_others_where_the_own_copy_gives_none() {
     let mut cluster = Cluster::new(3);
     cluster.put(1, "k", "v");
