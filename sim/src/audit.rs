@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own marks: what becomes of machines, and notices that are rare.
-pub(crate) const OWN_MARKS: [&str; 15] = [
+pub(crate) const OWN_MARKS: [&str; 16] = [
     DECEIVED,
     "notice: ready",
     "notice: a peer was refused",
@@ -32,6 +32,7 @@ pub(crate) const OWN_MARKS: [&str; 15] = [
     "service: a home of every partition begins to move",
     "service: a replacement is complete",
     "service: a move was given up",
+    "service: who stays out is given an empty disk",
 ];
 
 /// The counts of one kind.

@@ -133,7 +133,7 @@ fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, Strin
         }
         Ok(KeyFacts {
             place: (place.group, place.partition),
-            name: name_of(&key),
+            name: format!("{key:?}"),
             homes,
             stand_ins: cluster.fallbacks(place.group, place.partition).into_iter().map(|node| node.0 - 1).collect(),
             register,
@@ -144,14 +144,6 @@ fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, Strin
         })
     });
     facts.collect()
-}
-
-/// A key as people read it: long ones by their beginning and length.
-fn name_of(key: &Key) -> String {
-    match key.bytes().len() {
-        0..=64 => key.to_string(),
-        length => format!("{}…{length}", key.bytes()[..24].escape_ascii()),
-    }
 }
 
 /// From keys to their numbers: a table of hashes, since every message asks, and keys can be many and long.

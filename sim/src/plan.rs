@@ -14,6 +14,7 @@ mod aged;
 mod chains;
 mod cut_off;
 mod ends;
+mod future;
 mod gossip;
 mod hints;
 mod load;
@@ -191,7 +192,7 @@ impl Scenario {
             Self::ReplaceHome | Self::Elections => !matches!(kind, K::Lying | K::Misdirect),
             Self::OneClock => (network || disk) && !matches!(kind, K::Lying | K::Misdirect),
             Self::Disk => disk || matches!(kind, K::ClientRetry),
-            Self::Chains => !chains::HARM.contains(&kind) && kind != K::ClientForged,
+            Self::Chains => !chains::is_harm(kind) && kind != K::ClientForged,
         }
     }
 }
@@ -292,6 +293,8 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     rivals::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Rivals, 0));
     chains::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 0));
     aged::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 0));
+    future::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Aged, 1));
+    service::attend(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
     plan
 }
 

@@ -39,8 +39,7 @@ fn one_copy(copies: bool) -> Plan {
     plan.shape.phases.heal_at = end;
     plan.shape.patience.election = 0;
     let told_after = vec![1_000; 4];
-    plan.shape.service =
-        Some(ServicePlan { at: begin, told_after, late: vec![], copies, proposes: false, chores: 0, leaves: 0 });
+    plan.shape.service = Some(ServicePlan { at: begin, told_after, copies, ..ServicePlan::default() });
     let put = |op: u32| Op {
         at: begin / 2,
         op: op + 1,
@@ -69,6 +68,8 @@ fn new_homes_that_were_not_filled_lose_what_was_acknowledged_and_that_is_seen() 
     let report = run(&one_copy(false));
     assert!(reached(&report, "service: a replacement is complete"));
     let broken = report.first().expect("the new homes have nothing").property;
-    // The first to see it is whoever reads; the ledger would at the end.
-    assert!(matches!(broken, Property::MonotonicReads | Property::NoLostAck), "{:?}", report.violations);
+    assert_eq!(broken, Property::MonotonicReads, "the first to see it is whoever reads");
+    let mut unread = one_copy(false);
+    unread.shape.phases.last_reads = quorate_traces::LastReads::Nobody;
+    assert_eq!(run(&unread).first().map(|first| first.property), Some(Property::NoLostAck), "otherwise the ledger");
 }

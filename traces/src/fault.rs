@@ -49,6 +49,8 @@ pub enum CrashPoint {
     BeforeSync,
     /// When the next batch is durable, and the node does not know yet.
     BeforeReport,
+    /// Right after it has next told somebody that it votes for him, or that it has his entries.
+    AfterPromise,
 }
 
 /// What goes wrong. Times are absolute; `until` is when it ends.
@@ -371,7 +373,7 @@ pub enum Fault {
         /// Whose.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// The first key of the stretch, in the order of the table, modulo their number.
+        /// The first key of the stretch, in the order of the table, modulo their number; or [`Fault::NEWEST_KEY`].
         first: u32,
         /// How many more there are, as far as there are any.
         more: u32,
@@ -444,6 +446,8 @@ macro_rules! end_of {
 impl Fault {
     /// Added to the number of a sector that is counted from the newest one.
     pub const FROM_THE_NEWEST: u64 = 1 << 32;
+    /// Stands for the key of which a node holds the latest version.
+    pub const NEWEST_KEY: u32 = u32::MAX;
 
     /// When it ends; `None` for what happens in an instant.
     pub fn until(&self) -> Option<u64> {

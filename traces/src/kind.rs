@@ -116,6 +116,11 @@ impl FaultKind {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
+
+    /// Whether a disk may lose by it what it had made durable.
+    pub fn harms_disk(self) -> bool {
+        matches!(self, Self::Rot | Self::TreeRot | Self::Wipe | Self::Restore | Self::Truncate | Self::Misdirect)
+    }
 }
 
 impl Fault {

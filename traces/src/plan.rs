@@ -58,7 +58,7 @@ pub struct Shape {
 }
 
 /// What a configuration service does: it lets in whoever asks, and once replaces one home of every partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServicePlan {
     /// Not before this time the homes are replaced.
@@ -81,6 +81,12 @@ pub struct ServicePlan {
     /// Which node is to leave once its homes are replaced; 0 for none.
     #[serde(default)]
     pub leaves: u32,
+    /// No homes are replaced: it only looks after members that have lost something.
+    #[serde(default)]
+    pub moves_nothing: bool,
+    /// It gives an empty disk to whoever stays out, and starts a member again that cannot read some of its rows.
+    #[serde(default)]
+    pub mends: bool,
 }
 
 /// Who the members are and what they keep.

@@ -5,7 +5,7 @@
 
 use super::judgement::{Judgement, Property, broken};
 use quorate_core::message::ConfigLogMessage;
-use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
+use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 
 /// In times that a voter waits for its leader: two until that is missed, and then twenty elections of which few are split.
@@ -38,7 +38,9 @@ impl Elects {
 }
 
 fn span(plan: &Plan) -> Option<(u64, u64)> {
-    let (&FaultRecord { at, fault: Fault::Crash { down, .. } }, before) = plan.faults.split_last()? else {
+    let (&FaultRecord { at, fault: Fault::Crash { down, point: CrashPoint::Now, .. } }, before) =
+        plan.faults.split_last()?
+    else {
         return None;
     };
     let is_over = |record: &FaultRecord| {

@@ -30,7 +30,8 @@ macro_rules! properties {
                 match self { $(Self::$property => $meaning.trim_start(),)* }
             }
 
-            pub(crate) fn leans_on_disks(self) -> bool {
+            /// Whether a disk that has lied unnoticed excuses it.
+            pub fn leans_on_disks(self) -> bool {
                 match self { $(Self::$property => properties!(@ $excuse),)* }
             }
         }
@@ -54,6 +55,8 @@ properties! {
     HiddenAck "hidden-ack" disks,
     /// Once everything is healed, all homes hold the same of each key.
     Converges "converges" always,
+    /// Two ordinary reads of a healed cluster bring what they have returned to every home that answers in time.
+    ReadsRepair "reads-repair" disks,
     /// One order explains every answer about a key that is promised to be linearizable.
     Linearizable "linearizable" disks,
     /// Who asks a quorum hears of every write that a quorum had stored before.
@@ -74,6 +77,8 @@ properties! {
     NoLostAck "no-lost-ack" disks,
     /// What a home has missed is brought to it once it is back, without anybody reading.
     HintsArrive "hints-arrive" disks,
+    /// What a node keeps for homes that are away has a bound in bytes, across restarts too.
+    HintBound "hint-bound" disks,
     /// A value ends when it was said that it does, and not before.
     EndsOnTime "ends-on-time" disks,
     /// What homes compare with each other is what their disks hold.
@@ -120,7 +125,7 @@ properties! {
     NoPanic "no-panic" always,
 }
 
-/// A disk has broken its word and nobody could know: from then on nothing is demanded in that run that leans on disks.
+/// A disk has broken its word and nobody could know: from then on that run is not held to what leans on it.
 pub const DECEIVED: &str = "disk: what it had called durable may be gone, and nobody can know";
 
 /// A promise that was broken.

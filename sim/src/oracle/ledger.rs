@@ -159,6 +159,15 @@ impl Ledger {
         self.entries[key].iter().filter(|entry| entry.homes != 0).map(|entry| (entry.op, entry.write.newest()))
     }
 
+    /// Whether every home holds what a read has returned.
+    pub(crate) fn repaired(read: Version, held: &[(usize, Option<&Record>)]) -> Judgement {
+        let newest = |record: Option<&Record>| record.map_or(Version::ABSENT, |record| record.summary().newest());
+        let Some((home, record)) = held.iter().find(|(_, record)| newest(*record) < read) else { return Ok(()) };
+        let words =
+            format!("{} was read twice, and {} still holds {}", show(read), node_name(*home), show(newest(*record)));
+        broken(Property::ReadsRepair, words)
+    }
+
     /// The end, where convergence is demanded: all counted homes hold the same. That a version has one content is another
     /// promise (A1): of a version for which that one is known to be broken, homes may hold either content, and of a key of
     /// siblings either write.

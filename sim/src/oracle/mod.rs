@@ -19,6 +19,7 @@
 //! | epochs.rs | no client sees a stale epoch |
 //! | chains.rs | D1 to D5: what a chain is said to have all members have; who answers alone is a member |
 //! | load.rs | G1: no node takes in more writes at a time than it has room for |
+//! | hints.rs | C1: what is kept for homes that are away has its bound |
 //! | pace.rs | C4: what homes have missed is brought no faster than they have said |
 //! | traffic.rs | F4: no storm after everything was healed, and little is sent by who has nothing to do |
 //! | presence.rs | E7: the dead are missed in time, and nobody who is there |
@@ -43,6 +44,7 @@ mod durable;
 pub(crate) mod elects;
 mod ends;
 mod epochs;
+mod hints;
 mod honest;
 mod judgement;
 mod ledger;
@@ -63,6 +65,7 @@ mod values;
 mod votes;
 
 pub(crate) use epochs::tells_of_epochs;
+pub(crate) use hints::HintBytes;
 pub(crate) use judgement::{Broken, node_name};
 pub use judgement::{DECEIVED, Property, Violation};
 pub(crate) use leftovers::Leftover;
@@ -100,7 +103,7 @@ use quorums::Quorums;
 use regions::Regions;
 use serde::{Deserialize, Serialize};
 use siblings::Siblings;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use traffic::Traffic;
 use values::Values;
 use votes::Votes;
@@ -108,8 +111,9 @@ use votes::Votes;
 /// All the oracles, and what they need to know of operations.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
-    /// A node has started on a disk that had broken its word: what leans on disks is not demanded from then on.
-    is_deceived: bool,
+    /// Nodes that have started on a disk which had broken its word. What leans on disks is not demanded from then on, but for what
+    /// concerns the disk of another node alone.
+    deceived: BTreeSet<usize>,
     /// A promise is broken: the run is over, and what is left of its last event is not judged.
     is_over: bool,
     ops: Table<Asked>,
@@ -200,7 +204,7 @@ impl Oracles {
         let Shape { cluster, patience, .. } = &plan.shape;
         let (founders, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            is_deceived: false,
+            deceived: BTreeSet::new(),
             is_over: false,
             ops: Table::of(Asked::default(), ops),
             moved: BTreeMap::new(),
@@ -234,21 +238,25 @@ impl Oracles {
     pub(crate) fn see(&mut self, keys: &Keys, seen: Seen<'_>) -> Vec<Broken> {
         let mut docket = Docket(Vec::new());
         if !self.is_over {
+            let own = seen.of_one_disk();
             self.tell(keys, seen, &mut docket);
-            docket.0.retain(|broken| self.is_demanded(broken.leans_on_disks));
-            self.is_over = !docket.0.is_empty();
+            if !docket.0.is_empty() {
+                let is_honest = own.is_some_and(|node| !self.deceived.contains(&node));
+                docket.0.retain(|broken| is_honest || self.is_demanded(broken.leans_on_disks));
+                self.is_over = !docket.0.is_empty();
+            }
         }
         docket.0
     }
 
     /// Whether a disk has broken its word unnoticed.
     pub(crate) fn is_deceived(&self) -> bool {
-        self.is_deceived
+        !self.deceived.is_empty()
     }
 
     /// Whether what leans on disks can be demanded still.
     fn is_demanded(&self, leans_on_disks: bool) -> bool {
-        !(leans_on_disks && self.is_deceived)
+        !(leans_on_disks && self.is_deceived())
     }
 
     /// Of a key that a chain keeps: its order of updates is not that of copies which merge. Its history tells whether it holds, and
@@ -358,6 +366,7 @@ impl Oracles {
                 PhaseKind::Store | PhaseKind::WriteBack => self.quorums.store_done(key, summary, repliers),
                 PhaseKind::Query => docket.enter(key, None, self.quorums.query_done(by, key, &summary, repliers)),
             },
+            Seen::Keeps { node, bytes, bytes_max } => docket.enter(None, None, bytes.fit(node, bytes_max)),
             Seen::Granted { node, home } => self.pace.granted(node, home),
             Seen::Brings { node, home, number, bytes } => {
                 docket.enter(None, None, self.pace.brings(node, home, number, bytes));
@@ -417,7 +426,7 @@ impl Oracles {
                 docket.enter(key, None, self.durable.recovered(node, key, held, harmed));
                 docket.enter(key, None, self.values.shows(node, key, held));
             }
-            Seen::Deceived => self.is_deceived = true,
+            Seen::Deceived { node } => drop(self.deceived.insert(node)),
             Seen::CountsOnCopy { node, vouchers } => {
                 let words = format!(
                     "{} counts, on an older copy of its disk, and all but {vouchers} others remember more of it",
@@ -446,6 +455,7 @@ impl Oracles {
                     docket.enter(None, None, self.order.says(node, said));
                 }
             }
+            Seen::Unkept { node, what } => docket.enter(None, None, order::unkept(node, &what)),
             Seen::Strays { node, key } => docket.enter(key, None, leftovers::strays(node)),
 
             Seen::Finds { at, by, node, is_gone } => {
@@ -492,6 +502,11 @@ impl Oracles {
             Seen::Drained { key, held, all } => {
                 let (arrived, op) = self.ledger.arrived(key, held, all);
                 docket.enter(key, op, arrived);
+            }
+            Seen::ReadTwice { key, op, read, held } => {
+                if !keys[key].is_chained() {
+                    docket.enter(key, op, Ledger::repaired(read, held));
+                }
             }
             Seen::Unread { key, held } => {
                 let homes = &keys[key].homes;
@@ -592,7 +607,7 @@ impl Oracles {
     fn converged(&self, key: usize, held: &[(usize, Option<&Record>)]) -> Judgement {
         let has_forgotten = |version: Version| {
             let is_replaced = || self.honest.was_replaced(version.dot.actor.node.0 as usize - 1);
-            self.is_deceived && matches!(held.first(), Some((_, Some(Record::Siblings(_))))) && is_replaced()
+            self.is_deceived() && matches!(held.first(), Some((_, Some(Record::Siblings(_))))) && is_replaced()
         };
         Ledger::converged(held, |version| self.dots.is_doubled(key, version) || has_forgotten(version))
     }

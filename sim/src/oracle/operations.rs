@@ -83,7 +83,7 @@ impl Oracles {
                 // An answer that others stand behind is no quorum's: it promises nothing of what comes after.
                 let is_strict = record.hints == 0 && record.what != Do::Expire;
                 if record.what == Do::Get {
-                    docket.enter(key, op, Monotonic::shown_again(&known, &seen));
+                    docket.enter(key, op, self.beside_its_author(key, &known, Monotonic::shown_again(&known, &seen)));
                     let hash = record.value.as_ref().map(|value| value_hash(value));
                     docket.enter(key, op, self.values.read(key, version, hash));
                     let returned = if is_strict { Monotonic::returned(&floor, &seen) } else { Ok(()) };
@@ -163,7 +163,8 @@ impl Oracles {
         // A retry is another request, and what was far ahead for the first may have become the present for it.
         // Who stands in for a home does not know what others hold.
         if let (1, Some(bound), Versions::Clock, 0) = (calls, *bound, keys[key as usize].versions, hints) {
-            docket.enter(key as usize, op, Monotonic::acknowledged(floor, bound, version));
+            let judgement = Monotonic::acknowledged(floor, bound, version);
+            docket.enter(key as usize, op, self.beside_its_author(key as usize, floor, judgement));
         }
         let (key, founding) = (key as usize, &keys[key as usize].homes[..]);
         let write = match (keys[key].versions, self.ops[op as usize].what) {

@@ -77,3 +77,8 @@ pub(super) fn follows(node: usize, read: EntryId, last: EntryId) -> Judgement {
     let [read, last] = [read, last].map(|EntryId { term, epoch }| format!("{epoch} of term {term}"));
     broken(Property::OneOrder, format!("{} has read {read}, and its log goes on to {last}", node_name(node)))
 }
+
+/// A vote and an acknowledged entry are on the disk before anybody hears of them.
+pub(super) fn unkept(node: usize, what: &str) -> Judgement {
+    broken(Property::OneOrder, format!("{} has told of {what}, and its disk does not hold that", node_name(node)))
+}

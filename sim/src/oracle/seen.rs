@@ -1,5 +1,6 @@
 //! What happened, as oracles learn of it: they see this and nothing else of a run.
 
+use super::hints::HintBytes;
 use super::leftovers::Leftover;
 use super::traffic::Sent;
 use crate::history::OpRecord;
@@ -105,7 +106,7 @@ pub(crate) enum Seen<'a> {
     /// A node counts on an older copy of its disk, although all but so many others remember more of it.
     CountsOnCopy { node: usize, vouchers: usize },
     /// A node starts on a disk that had broken its word: what it called durable may be gone, and nothing shows that.
-    Deceived,
+    Deceived { node: usize },
     /// A node's disk is another one from now on: empty, or of an earlier time.
     Replaced { node: usize },
     /// A process began; what its log calls lost, and whether it goes on with what its disk held.
@@ -131,6 +132,8 @@ pub(crate) enum Seen<'a> {
     LogEnds { node: usize, read: EntryId, last: EntryId },
     /// A voter says something when its monotonic clock shows `read`; `beat` names the heartbeat that it has just heard.
     Voter { node: usize, at: u64, read: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
+    /// A voter has told of a vote or of entries, and its disk does not hold that.
+    Unkept { node: usize, what: String },
     /// A node puts a record among its data, and is no home of its key.
     Strays { node: usize, key: usize },
 
@@ -147,6 +150,8 @@ pub(crate) enum Seen<'a> {
     WrongFrame { why: String },
     /// Everything was healed, and time ran out.
     RanOut { why: String },
+    /// What the disk of a node holds for homes that are away, and how much it may.
+    Keeps { node: usize, bytes: &'a HintBytes, bytes_max: usize },
     /// What a node says that it holds of a partition, in one number, and what its disk comes to.
     Sums { node: usize, says: u64, holds: u64 },
     /// A node answers another that both hold the same; whether they do, in one of the partitions that both keep.
@@ -163,10 +168,30 @@ pub(crate) enum Seen<'a> {
     Rested { span: u64, healed: u64, sent: Sent, refilled: bool },
     /// All has been at rest for long, and this is still there.
     Stays(Leftover),
+    /// All is healed, and one node has read a key twice as clients do: what that returned, and what each counted home holds now.
+    ReadTwice { key: usize, op: u32, read: Version, held: &'a [(usize, Option<&'a Record>)] },
     /// The end, and nobody has read since everything was healed: what each counted home holds of a key.
     Unread { key: usize, held: &'a [(usize, Option<&'a Record>)] },
     /// The end: what each counted home holds of a key; whether all have to hold the same.
     Final { key: usize, held: &'a [(usize, Option<&'a Record>)], alike: bool },
     /// The end, at which nothing is left to do.
     Over,
+}
+
+impl Seen<'_> {
+    /// The node whose own disk and clock are all that this is judged by: no lie of another one's disk excuses it.
+    pub(super) fn of_one_disk(&self) -> Option<usize> {
+        match *self {
+            Self::Started { node, .. }
+            | Self::NotOpened { node, .. }
+            | Self::Recovered { node, .. }
+            | Self::Shown { node, .. }
+            | Self::Sums { node, .. }
+            | Self::Keeps { node, .. }
+            | Self::Unkept { node, .. }
+            | Self::Spoke { node, .. }
+            | Self::Clock { node, .. } => Some(node),
+            _ => None,
+        }
+    }
 }

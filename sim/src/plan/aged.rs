@@ -2,7 +2,7 @@
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
-use quorate_traces::{LastReads, Plan};
+use quorate_traces::{LastReads, Latency, Plan, Scheduler, Shape};
 
 /// A stream of its own: a seed without any of it is what it would be without this file.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
@@ -16,5 +16,16 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let is_usual = options.scenario == Scenario::UnsafeQuorum || plan.shape.service.is_some();
     if stream.one_in(4) && !is_usual {
         plan.shape.phases.last_reads = last_reads;
+        if last_reads == LastReads::OneNode && stream.one_in(2) {
+            leave_it_to_reads(&mut plan.shape);
+        }
     }
+}
+
+/// Homes do not compare themselves, and all of them answer a read in time.
+fn leave_it_to_reads(shape: &mut Shape) {
+    let net = &mut shape.net;
+    net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 1_000) };
+    (net.rack_penalty, net.region_penalty, net.bandwidth) = (0, 0, 0);
+    (shape.scheduler, shape.phases.ask_twice, shape.patience.repair) = (Scheduler::Latency, false, 0);
 }

@@ -11,15 +11,9 @@ use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Do, Fault, FaultKind, FaultRecord, Level, Op, Plan};
 
 /// What costs a disk for good, or makes it lie.
-pub(super) const HARM: &[FaultKind] = &[
-    FaultKind::Rot,
-    FaultKind::TreeRot,
-    FaultKind::Wipe,
-    FaultKind::Restore,
-    FaultKind::Truncate,
-    FaultKind::Misdirect,
-    FaultKind::Lying,
-];
+pub(super) fn is_harm(kind: FaultKind) -> bool {
+    kind.harms_disk() || kind == FaultKind::Lying
+}
 
 /// Leases count on clocks of which no two differ by more than 1 % over a span.
 const DRIFT_MAX_PPM: u64 = 5_000;
@@ -31,7 +25,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         Scenario::Default => stream.one_in(2),
         _ => false,
     };
-    let is_harmed = plan.faults.iter().any(|record| HARM.contains(&record.fault.kind()));
+    let is_harmed = plan.faults.iter().any(|record| is_harm(record.fault.kind()));
     if !wanted || is_harmed || plan.shape.patience.election == 0 {
         return;
     }

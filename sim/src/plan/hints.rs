@@ -8,10 +8,10 @@ use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 const MS: u64 = 1_000;
 
-/// Runs are short: in some there is room for one note for each home, or for none, and in some homes are away for too long soon.
+/// Runs are short: in some there is room for a few records, for one note for each home, or for none, and in some homes are away for too long soon.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let patience = &mut plan.shape.patience;
-    patience.hint_bytes_max = stream.pick(&[64 << 20, 64 << 20, 64 << 20, 200, 100, 0]);
+    patience.hint_bytes_max = stream.pick(&[64 << 20, 64 << 20, 64 << 20, 64 << 20, 1_000, 200, 100, 0]);
     patience.hint_window_bytes = stream.pick(&[256 << 10, 256 << 10, 1]);
     patience.repair = stream.pick(&[0, 0, 50 * MS, 300 * MS]);
     let wanted = match options.scenario {

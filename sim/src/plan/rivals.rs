@@ -16,6 +16,10 @@ const FAULTS: [FaultKind; 4] = [FaultKind::Filter, FaultKind::LeaderCut, FaultKi
 
 /// A stream of its own: any other seed is what it would be without this file.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    if options.allows(FaultKind::Crash) && plan.shape.service.as_ref().is_some_and(|service| service.proposes) {
+        short_reigns(options, plan, stream);
+        voters_crash(plan, stream);
+    }
     let shape = &mut plan.shape;
     let fits = options.scenario == Scenario::Elections && shape.cluster.nodes == 3;
     if !fits || !FAULTS.iter().all(|kind| options.allows(*kind)) || stream.one_in(3) {
@@ -40,6 +44,48 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
     plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
     plan.faults = faults;
+}
+
+/// Some voters die right after a promise: in the first election, or in one that a fault of the leader brings about.
+fn voters_crash(plan: &mut Plan, stream: &mut Stream) {
+    let is_of_leader =
+        |record: &&FaultRecord| matches!(record.fault.kind(), FaultKind::LeaderCut | FaultKind::LeaderCrash);
+    let times: Vec<u64> = plan.faults.iter().filter(is_of_leader).map(|record| record.at).chain([1]).collect();
+    for _ in 0..stream.pick(&[0, 0, 1, 3]) {
+        let n = NodeId(stream.between(1, u64::from(plan.shape.cluster.nodes)) as u32);
+        let (point, disk, down) = (CrashPoint::AfterPromise, DiskFate::LoseUnsynced, stream.decades(100, 10_000));
+        plan.faults.push(FaultRecord { at: stream.pick(&times), fault: Fault::Crash { n, point, disk, down } });
+    }
+    plan.faults.sort_by_key(|record| record.at);
+}
+
+/// Seven voters whose leaders write a few entries each, reach a minority with them, and are followed by others who write over them,
+/// while two slow disks are still at the first ones.
+fn short_reigns(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    let may =
+        [FaultKind::Partition, FaultKind::SlowDisk, FaultKind::LeaderCut].into_iter().all(|kind| options.allows(kind));
+    if options.scenario != Scenario::Elections || plan.shape.cluster.nodes != 7 || !may || stream.one_in(3) {
+        return;
+    }
+    let (election, end) = (plan.shape.patience.election, plan.shape.phases.heal_at);
+    plan.shape.patience.voters_max = 7;
+    let mut all = [1, 2, 3, 4, 5, 6, 7].map(NodeId);
+    stream.shuffle(&mut all);
+    let (slow, mut others) = ([all[0], all[1]], all[2..].to_vec());
+    plan.faults =
+        slow.map(|n| FaultRecord { at: 4 * election, fault: Fault::SlowDisk { n, by: election, until: end } }).into();
+    let mut at = 4 * election;
+    while at < end {
+        // Those with the slow disks hear both sides.
+        stream.shuffle(&mut others);
+        let until = (at + stream.between(2 * election, 4 * election)).min(end);
+        plan.faults.push(FaultRecord {
+            at,
+            fault: Fault::Partition { a: others[..1].to_vec(), b: others[1..].to_vec(), until },
+        });
+        plan.faults.push(FaultRecord { at, fault: Fault::LeaderCut { one_way: false, until } });
+        at = until + stream.below(election);
+    }
 }
 
 /// A leader is cut off with an entry of its own; the others elect one whose entries reach nobody; then one of the three dies.

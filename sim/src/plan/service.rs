@@ -4,7 +4,8 @@ use super::shape::Drawn;
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
-use quorate_traces::{ClockPlan, ServicePlan};
+use quorate_core::keyspace::Mode;
+use quorate_traces::{ClockPlan, LastReads, Plan, ServicePlan, Shape};
 
 /// A stream of its own: a seed without a service is what it would be without this file.
 pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream) {
@@ -24,12 +25,12 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
         | Scenario::Unlimited => false,
     };
     if matches!(options.scenario, Scenario::Chains | Scenario::SlowClock) {
-        return decide(drawn, stream);
+        return decide(&mut drawn.shape, drawn.step, stream);
     }
     if !wanted {
         let may_decide = matches!(options.scenario, Scenario::Default | Scenario::Network | Scenario::Disk);
         if may_decide && !drawn.may_lie && stream.one_in(4) {
-            decide(drawn, stream);
+            decide(&mut drawn.shape, drawn.step, stream);
         }
         return;
     }
@@ -53,15 +54,13 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
         told_after,
         late: if is_late { vec![late] } else { Vec::new() },
         copies: true,
-        proposes: false,
-        chores: 0,
-        leaves: 0,
+        ..ServicePlan::default()
     });
     if options.scenario == Scenario::Elections || stream.one_in(2) {
-        decide(drawn, stream);
+        decide(&mut drawn.shape, drawn.step, stream);
         let election = drawn.shape.patience.election;
         let service = drawn.shape.service.as_mut().expect("drawn just now");
-        (service.proposes, service.late) = (true, Vec::new());
+        (service.proposes, service.mends, service.late) = (true, true, Vec::new());
         // Partitions move one after the other, and each move is a change that has to be decided.
         if let Some(within) = &mut drawn.shape.phases.live_within {
             *within += 20 * election;
@@ -78,11 +77,35 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
     }
 }
 
+/// Where disks are harmed somebody looks after them, so that the run has to end with all its copies. Where its end is about who
+/// reads, nobody comes: then it is judged that a node stays out, and that the others do without it.
+pub(super) fn attend(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream: &mut Stream) {
+    let shape = &mut plan.shape;
+    let Some(harm) = plan.faults.iter().find(|record| record.fault.kind().harms_disk()) else { return };
+    let may = matches!(options.scenario, Scenario::Default | Scenario::Disk | Scenario::Siblings) && !drawn.may_lie;
+    // Chains have a template of their own for that.
+    let has_chains = shape.cluster.keyspaces.iter().any(|space| space.mode == Mode::Chain);
+    if !may || has_chains || shape.service.is_some() || shape.phases.last_reads != LastReads::default() {
+        return;
+    }
+    if shape.patience.election == 0 {
+        decide(shape, drawn.step, stream);
+    }
+    shape.service = Some(ServicePlan {
+        at: stream.between(harm.at, shape.phases.heal_at.max(harm.at)),
+        told_after: vec![0; shape.cluster.machines() as usize],
+        proposes: true,
+        moves_nothing: true,
+        mends: true,
+        ..ServicePlan::default()
+    });
+    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
+}
+
 /// The cluster decides itself: a message there and back, with a write to the disk, takes a tenth of what a voter waits.
-fn decide(drawn: &mut Drawn, stream: &mut Stream) {
-    let shape = &mut drawn.shape;
-    shape.patience.election = stream.pick(&[10, 20, 40]) * drawn.step.max(1_000);
-    shape.patience.probe = stream.pick(&[10, 30, 100]) * drawn.step.max(1_000);
+fn decide(shape: &mut Shape, step: u64, stream: &mut Stream) {
+    shape.patience.election = stream.pick(&[10, 20, 40]) * step.max(1_000);
+    shape.patience.probe = stream.pick(&[10, 30, 100]) * step.max(1_000);
     if shape.cluster.nodes >= 7 && stream.one_in(2) {
         shape.patience.voters_max = 7;
     }

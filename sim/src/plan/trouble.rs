@@ -246,10 +246,13 @@ fn fault(kind: FaultKind, at: u64, field: &Field, drawn: &Drawn, stream: &mut St
             // What was written last is what is still needed of a log.
             let newest = if stream.one_in(2) { Fault::FROM_THE_NEWEST } else { 0 };
             let sector = newest + stream.decades(1, MILLION) - 1;
-            Fault::Rot { n: field.victim(stream)?, sector, bit: stream.below(4_096) as u32 }
+            // The header of a batch stands at the beginning of a sector, and a short record right behind it.
+            let bits = stream.pick(&[512, 1_024, 4_096]);
+            Fault::Rot { n: field.victim(stream)?, sector, bit: stream.below(bits) as u32 }
         }
         FaultKind::TreeRot => {
             let (first, more) = (stream.below(MILLION) as u32, stream.decades(1, 100) as u32 - 1);
+            let first = if first.is_multiple_of(2) { Fault::NEWEST_KEY } else { first / 2 };
             Fault::TreeRot { n: field.victim(stream)?, first, more }
         }
         FaultKind::Misdirect => {

@@ -136,11 +136,11 @@ impl Context {
     }
 
     /// A node relies on a disk that has broken its word.
-    pub(crate) fn deceived(&mut self) {
+    pub(crate) fn deceived(&mut self, node: usize) {
         if !self.oracles.is_deceived() {
             self.mark(DECEIVED);
-            self.see(Seen::Deceived);
         }
+        self.see(Seen::Deceived { node });
     }
 
     fn find(&mut self, broken: Vec<Broken>) {

@@ -146,11 +146,7 @@ impl Faults {
                 if !hosts.is_founded() {
                     return;
                 }
-                harm(cx, hosts, index(n));
-                hosts.crash(cx, index(n), DiskFate::LoseUnsynced, down);
-                hosts.all[index(n)].wipe();
-                hosts.witnesses.iter_mut().for_each(|witnesses| witnesses.lost_disk(index(n)));
-                cx.see(Seen::Replaced { node: index(n) });
+                wipe(cx, hosts, index(n), down);
                 cx.mattered(kind);
             }
             Fault::Restore { n, marked, down, .. } => {
@@ -292,6 +288,20 @@ fn harm(cx: &mut Context, hosts: &mut Hosts, node: usize) {
     hosts.all[node].harmed = true;
 }
 
+/// A machine gets an empty disk, and starts on it.
+pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) {
+    harm(cx, hosts, node);
+    hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
+    let host = &mut hosts.all[node];
+    // Nobody tries to start it any more.
+    if host.is_given_up() {
+        cx.at(cx.now + down, node, Event::Restart { node: node as u32, generation: host.generation });
+    }
+    host.wipe();
+    hosts.witnesses.iter_mut().for_each(|witnesses| witnesses.lost_disk(node));
+    cx.see(Seen::Replaced { node });
+}
+
 /// One file of a log loses its end while its node is down.
 fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u32, down: u64) {
     harm(cx, hosts, node);
@@ -332,7 +342,10 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
 fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more: usize) {
     let mut keys: Vec<(Row, usize)> = (0..cx.keys.len()).map(|key| (cx.keys[key].row(), key)).collect();
     keys.sort_unstable();
-    let Some(from) = first.checked_rem(keys.len()) else { return };
+    let tree = hosts.all[node].tree();
+    let written = |at: &usize| tree.record(&keys[*at].0).map(|record| record.summary().newest());
+    let newest = (first == Fault::NEWEST_KEY as usize).then(|| (0..keys.len()).max_by_key(written)).flatten();
+    let Some(from) = newest.or(first.checked_rem(keys.len())) else { return };
     let stretch = &keys[from..(from + more + 1).min(keys.len())];
     let first = stretch[0].0.clone();
     let last = match from + more < keys.len() {

@@ -7,6 +7,7 @@
 use super::clock::HostClock;
 use super::disk::SimDisk;
 use super::event::Event;
+use super::promise::Promise;
 use super::tree::SimTree;
 use crate::audit::Role;
 use crate::rng::{Purpose, Stream};
@@ -15,7 +16,7 @@ use quorate_core::config::{Config, Founding};
 use quorate_core::id::{Incarnation, LogPosition, NodeId};
 use quorate_core::store::{OpenError, Store};
 use quorate_core::wal::{self, Batch, DiskError, Prepare};
-use quorate_core::{Node, Standing};
+use quorate_core::{Effect, Node, Standing};
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -304,6 +305,7 @@ impl Host {
     /// The disk is replaced by an empty one. Only while down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
+        self.open_failures = 0;
         self.process = Process::Down { tree: SimTree::default() };
     }
 
@@ -348,13 +350,16 @@ impl Host {
     }
 
     /// One input passes: how many of its effects are still carried out, if it is the fatal one.
-    pub(crate) fn fatal_effects(&mut self) -> Option<usize> {
+    pub(crate) fn fatal_effects(&mut self, effects: &[Effect]) -> Option<usize> {
         let crash = self.pending_crash.as_mut()?;
         match &mut crash.point {
             CrashPoint::Handling { after: 0, effects } => Some(*effects as usize),
             CrashPoint::Handling { after, .. } => {
                 *after -= 1;
                 None
+            }
+            CrashPoint::AfterPromise => {
+                effects.iter().position(|effect| Promise::of(effect).is_some()).map(|at| at + 1)
             }
             CrashPoint::Now | CrashPoint::BeforeWrite | CrashPoint::BeforeSync | CrashPoint::BeforeReport => None,
         }

@@ -1,10 +1,10 @@
 //! What nobody waits for, and has to go all the same: values that have ended, copies that have moved away, notes of what homes
-//! have missed, and doubts of who is there.
+//! have missed, and doubts of who is there. And how much there may be of what is kept for others, until then.
 
 use super::clock::WALL_START;
 use super::context::Context;
 use super::hosts::Hosts;
-use crate::oracle::Leftover;
+use crate::oracle::{HintBytes, Leftover, Seen};
 use quorate_core::row::{RowKind, RowRange};
 use quorate_core::time::WallTime;
 use quorate_core::version::Hlc;
@@ -49,4 +49,18 @@ pub(super) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option<Leftover>
         (are_known && !host.harmed && notes.next().is_some()).then_some(Leftover::Noted { node, key })
     };
     (0..hosts.len()).find_map(|node| (0..cx.keys.len()).find_map(|key| left(node, key).or_else(|| noted(node, key))))
+}
+
+/// Weighs what a node keeps for others.
+pub(super) fn weigh_hints(cx: &mut Context, hosts: &Hosts, node: usize) {
+    let host = &hosts.all[node];
+    let Some(cluster) = host.cluster() else { return };
+    let mut bytes = HintBytes::default();
+    host.tree().of_kind(RowKind::Missed).for_each(|(_, name, _)| bytes.note(name));
+    for (range, key, value) in host.tree().of_kind(RowKind::Hint) {
+        if cluster.replicas(range.group, range.partition).home(host.id).is_none() {
+            bytes.record(key, value);
+        }
+    }
+    cx.see(Seen::Keeps { node, bytes: &bytes, bytes_max: hosts.config.hint_bytes_max });
 }

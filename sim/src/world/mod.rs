@@ -22,6 +22,7 @@
 //! | hosts.rs, turn.rs, post.rs, pulse.rs, storage.rs | all machines: one input of one node, messages, who is silent, the way to the disk |
 //! | faults.rs, links.rs | what each record of the schedule does, to machines and to links |
 //! | clients.rs | who asks what, and what they make of the answers |
+//! | mending.rs | what an operator does for a member whose disk was harmed |
 //! | service.rs | the configuration service: who is let in, which homes are replaced, who is told when |
 //! | leftovers.rs | what has to go by itself in a cluster at rest |
 //! | phases.rs | everything may go wrong; then everything is healed and must come to rest |
@@ -39,9 +40,11 @@ mod host;
 mod hosts;
 mod leftovers;
 mod links;
+mod mending;
 pub(crate) mod network;
 mod phases;
 mod post;
+mod promise;
 mod pulse;
 mod queue;
 mod service;
@@ -176,6 +179,7 @@ impl World {
                 running.node.check_invariants();
             }
             self.hosts.check_sums(&mut self.cx, node, look / self.hosts.len() as u64);
+            leftovers::weigh_hints(&mut self.cx, &self.hosts, node);
         }
         self.cx.change_priorities(self.events);
         if self.events.is_multiple_of(checkpoint_events(self.events)) && !self.unfolded {

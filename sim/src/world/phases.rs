@@ -1,16 +1,17 @@
 //! First everything may go wrong; then everything is healed, and the cluster must come to rest.
 //!
 //! At [`quorate_traces::Phases::heal_at`] all faults end, all machines start, and the clocks that stood still run. Once
-//! every operation has ended, every node that may count does and nothing is on its way, each key is read once, at ALL:
-//! these reads repair what lags, since no other repair runs yet. Before that, each key that holds a version from the far
+//! every operation has ended, every node that may count does and nothing is on its way, homes that compare themselves have to
+//! come to hold the same by that alone. Then each key is read once, at ALL, which repairs what lags where they do not.
+//! Before that, each key that holds a version from the far
 //! future is written through every node: clocks are right again, so writes have to work again, by themselves. When
 //! nothing is on its way any more, the homes of each key are compared with one another and with the ledger. In some runs
 //! the first question of each of these reads is lost on every link, since a cluster that never asks twice would otherwise
 //! look well. At last all homes are asked to compare themselves: at rest nothing may differ, and nothing is brought.
 //!
 //! Reads at ALL repair whatever was lost before they came. So in some runs one node alone reads, first as its clients would:
-//! what such a read repairs depends on who answers it soon enough, and where homes still differ after two of them, it goes on
-//! as in any other run. And in some nobody reads: then every home that held an acknowledged write still does, or, where homes compare
+//! two such reads bring what they have returned to every home that answers in time. What one home alone holds they need not find,
+//! so where homes still differ it goes on as in any other run. And in some nobody reads: then every home that held an acknowledged write still does, or, where homes compare
 //! themselves, all do.
 //!
 //! At the very end, when all that was held has been judged, each key is written once more, and that has to be acknowledged: of
@@ -35,7 +36,7 @@ use quorate_core::keyspace::{Levels, Versions};
 use quorate_core::row::RowRange;
 use quorate_core::time::{Duration, WallTime};
 use quorate_core::version::{Hlc, Record};
-use quorate_traces::{FaultKind, LastReads, Level};
+use quorate_traces::{FaultKind, LastReads, Latency, Level, Scheduler, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -470,6 +471,9 @@ fn rest_or_read_on(
     if differing.is_empty() {
         return rest(cx, clients, hosts, service, deadline);
     }
+    if by_one && rounds == USUAL_ROUNDS && answer_in_time(cx, hosts) {
+        differing.iter().for_each(|&key| judge_read_repair(cx, clients, hosts, service, key));
+    }
     if rounds >= hosts.len() as u32 + ROUNDS_EXTRA {
         return serve(cx, clients, hosts, service, deadline);
     }
@@ -478,6 +482,25 @@ fn rest_or_read_on(
         .map(|key| last_read(cx, clients, hosts, service, key, rounds as usize, rounds + 1))
         .collect();
     Phase::LastReads { deadline, reads, rounds: rounds + 1 }
+}
+
+/// Whether every home answers a read before its coordinator stops listening, and has room for what it is brought.
+fn answer_in_time(cx: &Context, hosts: &Hosts) -> bool {
+    let Shape { net, patience, scheduler, phases, .. } = &cx.plan.shape;
+    let Latency::Uniform { max, .. } = net.latency else { return false };
+    2 * (max + net.rack_penalty + net.region_penalty) < patience.resend
+        && (net.bandwidth, scheduler, phases.ask_twice) == (0, &Scheduler::Latency, false)
+        && u64::from(patience.value_bytes_max) < patience.waiting_bytes_max.min(1 << 20)
+        && (0..hosts.len()).all(|node| hosts.is_whole(node))
+}
+
+/// Every home holds what the last read of a key has returned.
+fn judge_read_repair(cx: &mut Context, clients: &Clients, hosts: &Hosts, service: &Service, key: usize) {
+    let of_key = |op: &u32| clients.op(*op).1 as usize == key;
+    let Some(op) = (0..clients.count() as u32).rev().find(of_key) else { return };
+    let read = clients.record_of(cx, op).version.unwrap_or_default();
+    let held = finals(cx, hosts, service, key);
+    cx.see(Seen::ReadTwice { key, op, read, held: &held });
 }
 
 /// What each counted home of a key holds. Where nobody reads, a copy of which some rows are damaged is brought nothing, be it of

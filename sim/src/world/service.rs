@@ -13,7 +13,7 @@
 //!
 //! In some runs the cluster decides itself. Then this is its operator: what is wanted is proposed to one node after the other, until
 //! the cluster is as it should be, and what was decided is seen when the first node acts by it. It begins the replacement, and
-//! the new homes complete it.
+//! the new homes complete it; and it looks after disks that were harmed (mending.rs).
 //!
 //! State: what was committed, what the cluster is by that, and how far each node says to have come. A node that comes
 //! back is told from what its disk holds on: the service keeps all changes.
@@ -23,6 +23,7 @@ use super::context::{Context, Said};
 use super::event::Event;
 use super::founding::{MOVES_MAX, member};
 use super::hosts::Hosts;
+use super::mending::Mending;
 use crate::history::Ending;
 use crate::oracle::Seen;
 use quorate_core::Input;
@@ -30,22 +31,13 @@ use quorate_core::cluster::{Change, ClusterState, Home, PartitionChange, Stage, 
 use quorate_core::config::{Founding, Member};
 use quorate_core::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
 use quorate_core::row::RowRange;
-use quorate_traces::{FaultKind, FaultRecord, Level, ServicePlan};
+use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
 
 /// How often the service looks whether it can go on.
 const LOOKS_EVERY: u64 = 5_000;
 /// How often an operator proposes what is wanted.
 const PROPOSES_EVERY: u64 = 50_000;
-/// What may cost a member for good.
-const HARM: &[FaultKind] = &[
-    FaultKind::Rot,
-    FaultKind::TreeRot,
-    FaultKind::Wipe,
-    FaultKind::Restore,
-    FaultKind::Truncate,
-    FaultKind::Misdirect,
-];
 /// How long it waits before it tells a node again that has not taken what it was told.
 const TELLS_AGAIN: u64 = 20_000;
 
@@ -66,6 +58,7 @@ pub(crate) struct Service {
     wanted: Vec<Change>,
     /// Whoever was to leave has been told so, or cannot.
     has_dismissed: bool,
+    mending: Option<Mending>,
 }
 
 /// How far the replacement has come.
@@ -88,7 +81,11 @@ impl Service {
         let plan = cx.plan.shape.service.clone();
         let machines = cx.plan.shape.cluster.machines() as usize;
         Self {
-            stage: if plan.is_some() { Replacement::Waiting } else { Replacement::Done },
+            stage: match plan.as_ref().is_some_and(|plan| !plan.moves_nothing) {
+                true => Replacement::Waiting,
+                false => Replacement::Done,
+            },
+            mending: plan.as_ref().is_some_and(|plan| plan.mends).then(Mending::default),
             plan,
             cluster: ClusterState::founded(founding.clone()),
             changes: Vec::new(),
@@ -115,7 +112,8 @@ impl Service {
             |member: &Member| self.cluster.has_handed_over(member.id) && hosts.keeps_nothing_for_others(member.id);
         let is_settled =
             self.wanted.is_empty() && (self.has_dismissed || !self.proposes()) && !self.cluster.members().any(goes);
-        self.stage == Replacement::Done && is_settled && (0..hosts.len()).all(knows) && self.is_full(hosts)
+        let is_mended = self.mending.as_ref().is_none_or(|mending| mending.is_done(hosts, &self.cluster));
+        self.stage == Replacement::Done && is_settled && is_mended && (0..hosts.len()).all(knows) && self.is_full(hosts)
     }
 
     /// What it still waits for, in words.
@@ -136,7 +134,7 @@ impl Service {
     /// Somebody leaves, if that was drawn and enough others stay.
     fn dismiss(&mut self, cx: &mut Context, hosts: &Hosts) {
         // Whoever leaves votes no more: together with disks that are harmed later too few might be left to decide anything.
-        let is_harm = |record: &FaultRecord| HARM.contains(&record.fault.kind());
+        let is_harm = |record: &FaultRecord| record.fault.kind().harms_disk();
         if cx.now < cx.plan.shape.phases.heal_at && cx.plan.faults.iter().any(is_harm) {
             return;
         }
@@ -374,7 +372,10 @@ impl Service {
     }
 
     /// Looks whether the replacement can go on.
-    pub(crate) fn serve(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &Hosts) {
+    pub(crate) fn serve(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
+        if let Some(mending) = &mut self.mending {
+            mending.look(cx, hosts, &self.cluster);
+        }
         if self.proposes() {
             // Nodes may ask to be let in until the end.
             let chores = self.chores(cx);

@@ -251,7 +251,7 @@ impl Hosts {
 
     fn started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost]) {
         if self.all[node].disk.has_broken_its_word() {
-            cx.deceived();
+            cx.deceived(node);
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(witnesses) = &mut self.witnesses {

@@ -55,6 +55,11 @@ impl SimTree {
         self.live.rows(range)
     }
 
+    /// The rows of a kind, whether they can be read or not.
+    pub(crate) fn of_kind(&self, kind: RowKind) -> impl Iterator<Item = (RowRange, &Bytes, &RowValue)> {
+        self.live.of_kind(kind)
+    }
+
     /// From now on no row from `first` to `last` can be read.
     pub(crate) fn damage(&mut self, first: Row, last: Row) {
         let number = self.damaged.len() as u32;

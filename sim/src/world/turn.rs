@@ -4,6 +4,7 @@ use super::context::{Context, Said};
 use super::event::Heard;
 use super::host::{Host, Process};
 use super::hosts::Hosts;
+use super::promise::Promise;
 use super::sums::sums_told;
 use super::tree::SimTree;
 use crate::deed::{Deed, in_full};
@@ -60,7 +61,7 @@ impl Hosts {
         };
         self.handle(node, read, input, &mut effects);
         let fatal = match self.all[node].pending_crash {
-            Some(_) => self.all[node].fatal_effects(),
+            Some(_) => self.all[node].fatal_effects(effects.as_slice()),
             None => None,
         };
         self.watch(cx, node, read);
@@ -84,6 +85,7 @@ impl Hosts {
             }
             if let Effect::Send { message: Message { body: Body::ConfigLog(said), .. }, .. } = &effect {
                 cx.see(Seen::Voter { node, at: cx.now, read: read.monotonic, beat, said });
+                self.check_promise(cx, node, &effect);
             }
             self.perform(cx, node, effect, ended);
         }
@@ -103,6 +105,13 @@ impl Hosts {
                 trace.record(read, input, effects);
             }
             Some(_) | None => running.node.handle(read, input, effects),
+        }
+    }
+
+    fn check_promise(&self, cx: &mut Context, node: usize, effect: &Effect) {
+        let Some((promise, running)) = Promise::of(effect).zip(self.all[node].running()) else { return };
+        if let Some(what) = promise.unkept(&running.node, running.store.tree()) {
+            cx.see(Seen::Unkept { node, what });
         }
     }
 
@@ -245,7 +254,7 @@ impl Hosts {
             Notice::Chain(ChainNotice::Begun { .. }) => {}
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
                 let words = if is_met { "gives it the place" } else { "finds another value, at the place" };
-                cx.tell(|_| Deed::by(node, format!("{words} of {version}, {key}")));
+                cx.tell(|_| Deed::by(node, format!("{words} of {version}, {key:?}")));
             }
             Notice::Chain(ChainNotice::Committed { of, up_to }) => self.committed(cx, node, of, up_to),
             Notice::Chain(ChainNotice::AnsweredAlone { of }) => {
@@ -323,7 +332,7 @@ impl Hosts {
         let counted = self.witnesses.as_mut().and_then(|witnesses| witnesses.counts(node, sender.incarnation));
         if let Some(vouchers) = counted {
             if 2 * (vouchers + 1) > members {
-                cx.deceived();
+                cx.deceived(node);
             } else {
                 cx.see(Seen::CountsOnCopy { node, vouchers });
             }
