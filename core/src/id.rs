@@ -269,9 +269,13 @@ impl From<Key> for Vec<u8> {
         key.0.into()
     }
 }
+/// A long key is cut short.
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.escape_ascii())
+        match self.0.len() {
+            0..=64 => write!(f, "{self}"),
+            length => write!(f, "{}…{length}", self.0[..24].escape_ascii()),
+        }
     }
 }
 impl fmt::Display for Key {

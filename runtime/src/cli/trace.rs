@@ -278,7 +278,10 @@ impl Show {
                 self.node.is_none_or(|node| op.via == node) && self.key.as_ref().is_none_or(|named| *named == key);
             if is_named {
                 let value = op.value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default();
-                rows.push((op.at, format!("op {:<4} c{} {:?} {key}{value} via {}", op.op, op.client, op.what, op.via)));
+                rows.push((
+                    op.at,
+                    format!("op {:<4} c{} {:?} {}{value} via {}", op.op, op.client, op.what, op.key, op.via),
+                ));
             }
         }
         for record in plan.faults.iter().filter(|_| self.key.is_none()) {

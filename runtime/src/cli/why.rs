@@ -91,6 +91,7 @@ pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
         why.messages.iter().map(|(step, at, message)| format!("{}  event {step:<6} {message}", seconds(*at)));
     section(format!("necessary messages, {}", why.messages.len()), messages.collect());
     text += &match why.inevitable_from {
+        Some((0 | 1, _)) => "it fails with any luck: these operations are enough\n".to_string(),
         Some((step, at)) => {
             let at = seconds(at);
             format!("inevitable from event {step}, {at}: it fails with other luck, and if everything is healed there\n")

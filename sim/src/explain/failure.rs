@@ -3,7 +3,6 @@
 use super::fact::missed_write;
 use crate::oracle::Violation;
 use crate::report::Report;
-use bytes::Bytes;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use quorate_traces::{Expect, Origin, Plan, PlanTrace, VerdictWord};
@@ -28,7 +27,7 @@ pub struct Circumstances {
 pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
     let mut text = String::new();
     let Some(first) = report.first() else { return text };
-    let key = first.key.as_ref().map(|key| format!("  key {}", short(key))).unwrap_or_default();
+    let key = first.key.as_ref().map(|key| format!("  key {key}")).unwrap_or_default();
     let property = first.property.name();
     let Circumstances { commit, trace_file, seed_command, shrunk_from_events } = about;
     let seed = report.seed;
@@ -74,16 +73,11 @@ pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
     text
 }
 
-/// A key as a line has room for.
-fn short(key: &str) -> String {
-    Blob(Bytes::copy_from_slice(key.as_bytes())).to_string()
-}
-
 /// The operations that a violation names, one line each.
 fn ops_of(report: &Report, violation: &Violation) -> Vec<String> {
     let named = report.history.iter().filter(|record| violation.ops.contains(&record.op));
     let show = |record: &crate::OpRecord| {
-        let key = report.keys.get(record.key as usize).map_or("?".to_owned(), |key| short(key));
+        let key = report.keys.get(record.key as usize).map_or("?", String::as_str);
         let value = record.value.as_ref().map(|value| Blob(value.clone()).to_string());
         let value = value.unwrap_or_else(|| "nothing".to_owned());
         let (what, arrow) = (record.what.name(), if record.what == quorate_traces::Do::Get { "→" } else { "=" });

@@ -221,7 +221,7 @@ pub(crate) enum Subject {
 impl FromStr for Subject {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        Ok(seed(text).map_or_else(|_| Subject::File(PathBuf::from(text)), Subject::Seed))
+        if number(text).is_ok() { seed(text).map(Subject::Seed) } else { Ok(Subject::File(PathBuf::from(text))) }
     }
 }
 

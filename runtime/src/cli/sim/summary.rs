@@ -70,6 +70,9 @@ fn broken(summary: &Summary) -> BTreeMap<&str, u64> {
 /// The end of a sweep in words; `each` names every promise, fault and branch.
 pub(super) fn text(run: &Run, each: bool, findings: &Findings<'_>) -> String {
     let Findings { summary, took, .. } = findings;
+    if summary.seeds == 0 {
+        return last_line(run, findings) + "\n";
+    }
     let mut text = String::new();
     let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
     let seconds = took.as_secs_f64().max(1e-3);
@@ -109,12 +112,13 @@ fn properties(summary: &Summary) -> String {
     let broken = broken(summary);
     let hold = Property::ALL.len() - broken.len();
     let broken: Vec<String> = broken.iter().map(|(name, seeds)| format!("{name} BROKEN in {seeds}")).collect();
-    let deceived = summary.audit.marks().get(quorate_sim::DECEIVED).copied().unwrap_or(0);
-    let until = match deceived {
-        0 => String::new(),
-        seeds => format!(" (in {} until a disk had lied unnoticed)", counted(seeds as usize, "seed")),
-    };
-    [broken, vec![format!("{hold} properties hold{until}")]].concat().join(", ")
+    [broken, vec![format!("{hold} properties hold{}", until_deceived(summary))]].concat().join(", ")
+}
+
+/// What is said behind promises that a lying disk has excused.
+fn until_deceived(summary: &Summary) -> String {
+    let seeds = summary.audit.marks().get(quorate_sim::DECEIVED).map(|seeds| counted(*seeds as usize, "seed"));
+    seeds.map(|seeds| format!(" (in {seeds} until a disk had lied unnoticed)")).unwrap_or_default()
 }
 
 fn faults(summary: &Summary) -> String {
@@ -138,6 +142,9 @@ fn coverage(summary: &Summary) -> String {
 fn details(summary: &Summary) -> Vec<String> {
     let broken = broken(summary);
     let properties = Property::ALL.iter().map(|property| match broken.get(property.name()) {
+        None if property.leans_on_disks() => {
+            format!("  property  {} holds{}", property.name(), until_deceived(summary))
+        }
         None => format!("  property  {} holds", property.name()),
         Some(seeds) => format!("  property  {} BROKEN in {seeds}", property.name()),
     });
@@ -180,6 +187,7 @@ fn last_line(run: &Run, findings: &Findings<'_>) -> String {
         return format!("FAIL  0 violations in {seeds}, but these never came about: {}", uncovered.join(", "));
     }
     match summary.bad.len() {
+        0 if summary.seeds == 0 => format!("UNKNOWN  no seed was run to its end{interrupted}"),
         0 => format!("OK  {seeds}, 0 violations{interrupted}"),
         unknown => format!("UNKNOWN  0 violations in {seeds}, {unknown} without a verdict{interrupted}"),
     }
