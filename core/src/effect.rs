@@ -417,6 +417,8 @@ pub enum CoordinatorNotice {
         /// The homes that answered yes.
         homes: Vec<NodeId>,
     },
+    /// A read has sent what it found to a home that lagged, and does not wait for it.
+    RepairedInBackground,
 }
 
 /// What becomes of writes that homes have missed.

@@ -123,7 +123,8 @@ metrics! {
         "Questions to other homes for clients of this node, by how they ended";
     home_seconds: Family<PeerLabel, Histogram, fn() -> Histogram> = Family::new_with_constructor(home_histogram),
         "quorate_replica_duration_seconds", "Time from such a question to its answer";
-    pub read_repairs: Counter, "quorate_read_repairs", "Reads that wrote back what a home lacked";
+    pub read_repairs: Counter, "quorate_read_repairs",
+        "Times that a read wrote back what homes lacked, before its answer or in the background";
     pub repair_equal: Counter, "quorate_repair_equal", "Comparisons with a member that found all copies equal";
     repair_oldest_seconds: Gauge, "quorate_repair_oldest_seconds",
         "How long ago that member was found equal that was so longest ago";

@@ -16,11 +16,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own marks: what becomes of machines, and notices that are rare.
-pub(crate) const OWN_MARKS: [&str; 16] = [
+pub(crate) const OWN_MARKS: [&str; 17] = [
     DECEIVED,
     "notice: ready",
     "notice: a peer was refused",
     "notice: a clock was refused",
+    "notice: a laggard is repaired in the background",
     "notice: blank",
     "notice: a node asks to be let in",
     "host: founded",

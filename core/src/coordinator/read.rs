@@ -6,7 +6,7 @@
 
 use super::{Coordinator, Goal, LINGERING_MAX, Phase, Query, Write};
 use crate::context::Context;
-use crate::effect::{ClientResponse, Outcome, PhaseKind};
+use crate::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind};
 use crate::id::{NodeId, RequestId};
 use crate::input::Lifetime;
 use crate::keyspace::Versions;
@@ -296,7 +296,7 @@ impl Coordinator {
         if !self.budget.spend(cx.instant(), record.value_bytes()) {
             return;
         }
-        sometimes!(cx, "coordinator: a laggard is repaired in the background");
+        cx.notice(CoordinatorNotice::RepairedInBackground);
         let pending = self.pending(request).expect("only a request in flight repairs");
         // Phases count from 1: the answer counts for nothing.
         let round = Round { request, phase: 0, epoch: pending.epoch };
@@ -359,7 +359,6 @@ impl Query {
 marks! {
     "coordinator: a home answers twice",
     "coordinator: a home lags behind another",
-    "coordinator: a laggard is repaired in the background",
     "coordinator: a later answer is newer",
     "coordinator: a newer version after the answer",
     "coordinator: a read waits for the value",

@@ -2,7 +2,7 @@
 
 use crate::story::{Cluster, delete, get, key, named, presenting, put, told_of_changes, value, with_context};
 use quorate_core::config::Config;
-use quorate_core::effect::{BlankReason, Outcome, RequestRefusal, Unavailable};
+use quorate_core::effect::{BlankReason, CoordinatorNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::input::ClientRequest;
 use quorate_core::keyspace::Consistency;
 use quorate_core::message::{Body, IdentityRefusal, ReplicaRequest, Wanted};
@@ -148,6 +148,22 @@ fn a_read_that_saw_a_new_value_makes_every_later_read_see_it() {
         let later = cluster.ask(2, get(k));
         cluster.run_for(SECOND);
         assert_eq!(value(&cluster.answers[&later]), seen, "{k}");
+    }
+}
+
+#[test]
+fn a_read_tells_of_the_home_that_it_repairs_after_its_answer() {
+    let mut cluster = Cluster::new(3);
+    cluster.cut(&[3], &[1, 2]);
+    cluster.put(1, "k", "v");
+    cluster.heal();
+    let told = Notice::Coordinator(CoordinatorNotice::RepairedInBackground);
+    for _ in 0..2 {
+        assert_eq!(value(&cluster.get(1, "k")), "v");
+        cluster.deliver();
+        assert!(cluster.held(3, "k").is_some());
+        let repairs = cluster.hosts[&1].notices.iter().filter(|notice| **notice == told);
+        assert_eq!(repairs.count(), 1, "the second read finds nothing to repair");
     }
 }
 

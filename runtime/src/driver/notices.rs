@@ -70,7 +70,10 @@ impl Told {
                     warn!(ev = "clock.skew", peer = %peer, ahead_ms, "a clock runs too far ahead and is not followed");
                 }
             }
-            Notice::Coordinator(CoordinatorNotice::PhaseDone { phase: PhaseKind::WriteBack, .. }) => {
+            Notice::Coordinator(
+                CoordinatorNotice::PhaseDone { phase: PhaseKind::WriteBack, .. }
+                | CoordinatorNotice::RepairedInBackground,
+            ) => {
                 cluster.metrics.read_repairs.inc();
             }
             // For oracles.

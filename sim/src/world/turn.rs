@@ -280,6 +280,9 @@ impl Hosts {
             }
             // The request that it joined stands for its operation already.
             CoordinatorNotice::Joined { .. } => {}
+            CoordinatorNotice::RepairedInBackground => {
+                cx.mark_by(self.all[node].role(), "notice: a laggard is repaired in the background");
+            }
             CoordinatorNotice::Forwarded { request, once } => {
                 let generation = self.all[node].generation;
                 cx.see(Seen::Forwarded { node, generation, counter: request.counter, once });
