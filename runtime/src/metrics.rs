@@ -32,6 +32,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use quorate_core::effect::Outcome;
 use requests::Cells;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -130,7 +131,8 @@ metrics! {
         "How long ago that member was found equal that was so longest ago";
     repair_bytes: Counter, "quorate_repair_bytes", "Bytes sent to other members to compare copies";
     pub repair_keys: Counter, "quorate_repair_keys", "Keys that one of two copies lacked when they were compared";
-    pub sloppy_answers: Counter, "quorate_sloppy_answers", "Requests for which others stood in for homes";
+    sloppy_writes: Counter, "quorate_sloppy_writes", "Writes that were acknowledged with others standing in for homes";
+    sloppy_reads: Counter, "quorate_sloppy_reads", "Reads that were answered with others standing in for homes";
     pub hints_stored: Counter, "quorate_hints_stored", "Writes that a member has missed and this node keeps for it";
     pub hints_replayed: Counter, "quorate_hints_replayed", "Keys that a member was brought after it had missed them";
     hints_refused: Family<CauseLabel, Counter>, "quorate_hints_refused",
@@ -217,6 +219,15 @@ impl Metrics {
     /// Counts a partition of which a member has missed more than is noted by key.
     pub fn hints_refused(&self, is_late: bool) {
         self.hints_refused.get_or_create(&CauseLabel { cause: if is_late { "age" } else { "bytes" } }).inc();
+    }
+
+    /// Counts a request for which others stood in for homes, if it was served.
+    pub fn answered_sloppily(&self, outcome: &Outcome) {
+        match outcome {
+            Outcome::Stored | Outcome::Changed { .. } => drop(self.sloppy_writes.inc()),
+            Outcome::Values(_) | Outcome::Missing | Outcome::Unmet { .. } => drop(self.sloppy_reads.inc()),
+            Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) | Outcome::Unknown => {}
+        }
     }
 
     /// A client connected.

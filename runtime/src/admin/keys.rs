@@ -8,7 +8,7 @@
 //! | the same with `If-Match: "…"`, `If-Match: *` or `If-None-Match: *` | 204, or 412 and nothing was changed; keys of chains only |
 //!
 //! `ETag` is the version of a value, as `Q.VERSION` has it. `X-Quorate-Context` says what its client has seen, and comes back with a write.
-//! `?level=` is the consistency level.
+//! `?level=` is the consistency level. `X-Quorate-Sloppy: hints=1` says that others stood in for so many homes: that answer is no quorum.
 //!
 //! What was refused, and so not done, is a 4xx, or 503 for what passes by itself. **504 means that nobody knows whether it was done.**
 //!
@@ -32,6 +32,7 @@ use tokio::sync::mpsc::UnboundedSender;
 /// No request may ask for more time than this.
 const PATIENCE: Duration = Duration::from_secs(65);
 const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
+const SLOPPY: HeaderName = HeaderName::from_static("x-quorate-sloppy");
 
 /// The way to the node's data.
 #[derive(Debug)]
@@ -147,6 +148,7 @@ fn condition(is_read: bool, headers: &HeaderMap) -> Result<Condition<'_>, &'stat
 }
 
 fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response {
+    let sloppy = answered.is_sloppy().then(|| format!("hints={}", answered.hints));
     let Answered { answer, version, context, siblings, .. } = answered;
     let tag = version.map(|version| format!("\"{version}\""));
     let is_known = || {
@@ -168,7 +170,7 @@ fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response
         Answer::Unknown(words) => unknown(&words),
         Answer::Failed(words) => refused(&words),
     };
-    let told = [(header::ETAG, tag.filter(|_| method != Method::DELETE)), (CONTEXT, context)];
+    let told = [(header::ETAG, tag.filter(|_| method != Method::DELETE)), (CONTEXT, context), (SLOPPY, sloppy)];
     for (name, value) in told {
         if let Some(value) = value.and_then(|value| value.parse().ok()) {
             response.headers_mut().insert(name, value);

@@ -58,12 +58,14 @@ pub struct Answered {
     pub via: Vec<String>,
     /// Of a read: how long ago the newest of it was written.
     pub age_ms: Option<i64>,
+    /// For how many homes others stood in.
+    pub hints: u8,
 }
 
 impl Answered {
     /// An answer without anything beside it.
     pub fn plain(answer: Answer) -> Self {
-        Answered { answer, version: None, context: None, siblings: Vec::new(), via: Vec::new(), age_ms: None }
+        Answered { answer, version: None, context: None, siblings: Vec::new(), via: Vec::new(), age_ms: None, hints: 0 }
     }
 
     /// What came of a command that looks at a key and writes it in one step, if that went well.
@@ -73,6 +75,11 @@ impl Answered {
             Reply::Integer(0) | Reply::Null => Self::plain(Answer::Unmet),
             _ => Self::plain(Answer::Stored),
         }
+    }
+
+    /// Whether others stood in for homes. Then it is no quorum, whatever level was asked for.
+    pub fn is_sloppy(&self) -> bool {
+        self.hints > 0
     }
 
     /// Whether it is what was asked for.
@@ -157,6 +164,7 @@ fn interpret(verb: Verb, reply: Reply) -> Answered {
             ("ctx", value) => answered.context = word(&value),
             ("via", Reply::Array(homes)) => answered.via = homes.iter().filter_map(word).collect(),
             ("age_ms", Reply::Integer(millis)) => answered.age_ms = Some(millis),
+            ("hints", Reply::Integer(homes)) => answered.hints = u8::try_from(homes).unwrap_or(u8::MAX),
             _ => {}
         }
     }

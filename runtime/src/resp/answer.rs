@@ -37,14 +37,12 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
                 endpoint.tokens.encode(key.bytes(), &response.context)
             };
             let at = asked.is_dated().then_some(at);
-            if response.hints > 0 {
-                endpoint.cluster.metrics.sloppy_answers.inc();
-            }
             match shape {
                 Shape::ReadMeta | Shape::WriteMeta => {
                     let (context, is_read) = (token(), shape == Shape::ReadMeta);
-                    Told { response, at, context, level: asked.level_text() }
-                        .write(is_read, protocol, endpoint, output);
+                    // The level that held: where others stood in for homes, the one that was asked for did not.
+                    let level = if response.hints > 0 { "sloppy".to_owned() } else { asked.level_text() };
+                    Told { response, at, context, level }.write(is_read, protocol, endpoint, output);
                 }
                 Shape::Held => held(&response, at, &mut Writer::new(output.tail(), protocol)),
                 Shape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),

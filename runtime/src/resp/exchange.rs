@@ -434,6 +434,9 @@ impl Exchange {
             let refusal = RequestRefusal::TooManySiblings { values: values.count() };
             response = ClientResponse::of(Outcome::Refused(refusal), response.version);
         }
+        if response.hints > 0 {
+            self.endpoint.cluster.metrics.answered_sloppily(&response.outcome);
+        }
         let held_before = slot.held_bytes();
         let is_session = self.contexts.is_session;
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);

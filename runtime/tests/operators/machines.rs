@@ -105,12 +105,34 @@ impl Machines {
 
     /// The body that a node's admin port answers with.
     pub(crate) fn ask(&self, at: usize, path: &str) -> String {
+        self.request(at, "GET", path).1
+    }
+
+    /// Head and body of the answer to a request without a body.
+    pub(crate) fn request(&self, at: usize, method: &str, path: &str) -> (String, String) {
         let mut stream = TcpStream::connect(&self.admins[at]).unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        let request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
-        answer.split_once("\r\n\r\n").unwrap().1.to_owned()
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        (head.to_owned(), body.to_owned())
+    }
+
+    /// The value of one series of a node's metrics.
+    pub(crate) fn metric(&self, at: usize, series: &str) -> f64 {
+        let page = self.ask(at, "/metrics");
+        let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("{series} is not served")).parse().unwrap()
+    }
+
+    /// What a node's client port answers to a line typed by hand, line ends shown as spaces.
+    pub(crate) fn say(&self, at: usize, line: &str) -> String {
+        let mut stream = TcpStream::connect(&self.clients[at]).unwrap();
+        stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        answer.strip_suffix("\r\n+OK\r\n").unwrap().replace("\r\n", " ")
     }
 
     /// What `quorate cluster status` says when it asks the first node, and how it ends.

@@ -11,4 +11,5 @@ mod machines;
 mod members;
 mod page;
 mod recording;
+mod sloppy;
 mod status;

@@ -272,12 +272,26 @@ fn object(answered: &Answered) -> String {
     let object = json!({
         "schema": "quorate.answer/1", "outcome": outcome, "value": value, "error": words,
         "version": answered.version, "ctx": answered.context, "via": answered.via, "age_ms": answered.age_ms,
+        "sloppy": answered.is_sloppy(), "hints": answered.hints,
         "siblings": answered.siblings.iter().map(|value| text_or_base64(value)).collect::<Vec<_>>(),
     });
     format!("{object}\n")
 }
 
+/// What an answer that is no quorum means for whoever asked.
+fn sloppy_note(answered: &Answered) -> String {
+    let homes = if answered.hints == 1 { "1 home".to_owned() } else { format!("{} homes", answered.hints) };
+    let risk = match answered.answer {
+        Answer::Stored => "reads may miss this write until the homes have it",
+        _ => "an acknowledged write may be missing here",
+    };
+    format!("sloppy, not a quorum: others stood in for {homes}; {risk}")
+}
+
 fn exit(console: &Console, answered: &Answered) -> Exit {
+    if answered.is_sloppy() {
+        console.note(sloppy_note(answered));
+    }
     match &answered.answer {
         Answer::Value(_) | Answer::Stored => Exit::Ok,
         Answer::Missing | Answer::Unmet => Exit::Violation,
