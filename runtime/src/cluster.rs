@@ -265,7 +265,11 @@ impl ClusterView {
                 _ if is_whole => health.ok += 1,
                 _ => health.quorum += 1,
             }
-            health.failures_tolerated = health.failures_tolerated.min(spare.saturating_sub(1) as u64);
+            let tolerated = spare.saturating_sub(1) as u64;
+            if tolerated < health.failures_tolerated {
+                (health.failures_tolerated, health.weakest) = (tolerated, 0);
+            }
+            health.weakest += u64::from(tolerated == health.failures_tolerated);
         }
         health
     }
@@ -650,6 +654,19 @@ mod tests {
         assert_eq!(cluster.metrics.health().unreachable(), "n2 (down), n3 (silent)");
         tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
         assert_eq!((lost(&cluster), cluster.metrics.health().trouble()), (0, None));
+    }
+
+    #[test]
+    fn a_member_that_is_away_weakens_the_partitions_that_it_keeps() {
+        let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
+        let keyspace = Keyspace::new("".into(), Mode::Lww, [3, 2, 2]);
+        let founding = Founding::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
+        let view = ClusterView::new("test".to_owned(), NodeId(1), founding, (1..=5).map(member).collect());
+        let spared = |health: PartitionHealth| (health.failures_tolerated, health.weakest);
+        assert_eq!(spared(view.health(|_| true)), (1, 16));
+        let kept = view.homes().iter().filter(|homes| homes.contains(&"n5")).count() as u64;
+        assert!(kept < 16);
+        assert_eq!(spared(view.health(|node| node != NodeId(5))), (0, kept));
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct PartitionHealth {
     pub lost: u64,
     /// How many more nodes may fail, whichever they are, before some partition has no majority.
     pub failures_tolerated: u64,
+    /// The partitions that can spare no more than that.
+    pub weakest: u64,
 }
 
 /// How this node's copies compare with those of other members.
@@ -108,7 +110,7 @@ impl Health {
 
     /// What an operator must know first: who is away and for how long, what still works, and how much more may happen.
     pub fn summary(&self, now: Instant) -> (Verdict, String) {
-        let PartitionHealth { ok, quorum, lost, failures_tolerated } = self.partitions;
+        let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = self.partitions;
         let all = ok + quorum + lost;
         let away = self.members.iter().filter(|member| member.way.state != PeerState::Up).map(|member| {
             let time = member.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
@@ -132,11 +134,13 @@ impl Health {
                 add("every key can be read and written".to_owned());
             }
             let others = if is_whole { "" } else { "other " };
-            add(match failures_tolerated {
-                0 => format!("no {others}member may fail"),
-                1 => format!("any one {others}member may fail"),
-                more => format!("any {more} {others}members may fail"),
-            });
+            let who = match failures_tolerated {
+                0 => format!("no {others}member"),
+                1 => format!("any one {others}member"),
+                more => format!("any {more} {others}members"),
+            };
+            let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
+            add(format!("in {share} partitions {who} may fail"));
         } else if lost == all {
             add("no quorum: only requests at level one are answered".to_owned());
         } else {
@@ -205,7 +209,7 @@ mod tests {
             let members = vec![member("n2", second), member("n3", third)];
             Health { members, partitions, ..Health::default() }
         };
-        let counted = |ok, quorum, lost| PartitionHealth { ok, quorum, lost, failures_tolerated: 0 };
+        let counted = |ok, quorum, lost| PartitionHealth { ok, quorum, lost, ..PartitionHealth::default() };
         for (health, expected) in [
             (health(PeerState::Up, PeerState::Up, counted(16, 0, 0)), None),
             (
@@ -248,20 +252,29 @@ mod tests {
                 let way = PeerFigures { state, ..PeerFigures::default() };
                 MemberHealth { name: name.to_owned(), way, since: None }
             });
-            let partitions = PartitionHealth { ok, quorum, lost, failures_tolerated };
+            let weakest = if quorum > 0 { quorum } else { ok };
+            let partitions = PartitionHealth { ok, quorum, lost, failures_tolerated, weakest };
             Health { members: members.collect(), partitions, ..Health::default() }
         };
         let mut before = Health::default();
         let (up, silent, down) = (PeerState::Up, PeerState::Silent, PeerState::Down);
         for (at, states, (ok, quorum, lost), tolerated, verdict, expected) in [
-            (0, [up, up], (16, 0, 0), 1, Verdict::Ok, "all 3 members are up; any one member may fail"),
+            (
+                0,
+                [up, up],
+                (16, 0, 0),
+                1,
+                Verdict::Ok,
+                "all 3 members are up; in all 16 partitions any one member may fail",
+            ),
             (
                 5,
                 [up, up],
                 (12, 4, 0),
                 0,
                 Verdict::Degraded,
-                "copies in 4 of 16 partitions are not whole yet; every key can be read and written; no other member may fail",
+                "copies in 4 of 16 partitions are not whole yet; every key can be read and written; in 4 of 16 partitions no \
+                 other member may fail",
             ),
             (
                 10,
@@ -269,7 +282,7 @@ mod tests {
                 (0, 16, 0),
                 0,
                 Verdict::Degraded,
-                "n3 silent for 0 s; every key can be read and written; no other member may fail",
+                "n3 silent for 0 s; every key can be read and written; in all 16 partitions no other member may fail",
             ),
             (
                 51,
@@ -277,7 +290,7 @@ mod tests {
                 (0, 16, 0),
                 0,
                 Verdict::Degraded,
-                "n3 down for 41 s; every key can be read and written; no other member may fail",
+                "n3 down for 41 s; every key can be read and written; in all 16 partitions no other member may fail",
             ),
             (
                 52,
@@ -302,6 +315,6 @@ mod tests {
             before = health;
         }
         let alone = health(&[], 16, 0, 0, 0);
-        assert_eq!(alone.summary(begin).1, "the only member is up; no member may fail");
+        assert_eq!(alone.summary(begin).1, "the only member is up; in all 16 partitions no member may fail");
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn report(status: &Status) -> Value {
         "partitions": {
             "all": partitions.ok + partitions.quorum + partitions.lost,
             "ok": partitions.ok, "quorum": partitions.quorum, "lost": partitions.lost,
-            "failures_tolerated": partitions.failures_tolerated,
+            "failures_tolerated": partitions.failures_tolerated, "weakest": partitions.weakest,
         },
         "keyspaces": keyspaces.collect::<Vec<_>>(),
         "members": members(status, &cluster, &health),

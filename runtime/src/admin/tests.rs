@@ -90,7 +90,7 @@ fn missing_members_degrade_a_node_but_do_not_unready_it() {
     status.storage_is_open();
     metrics.epoch.set(1);
     metrics.set_node_state(NodeState::Ready);
-    let partitions = PartitionHealth { ok: 0, quorum: 10, lost: 6, failures_tolerated: 0 };
+    let partitions = PartitionHealth { ok: 0, quorum: 10, lost: 6, ..PartitionHealth::default() };
     let members = vec![MemberHealth { name: "n2".to_owned(), ..Default::default() }];
     metrics.set_health(Health { members, partitions, ..Health::default() });
     let (code, body) = ask(&status, "/readyz");
@@ -174,7 +174,7 @@ fn the_status_tells_of_the_cluster_and_of_this_node() {
     assert_eq!(starting["summary"], "n1 is starting");
     metrics.set_node_state(NodeState::Ready);
     let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
-    let partitions = PartitionHealth { ok: 0, quorum: 0, lost: 16, failures_tolerated: 0 };
+    let partitions = PartitionHealth { ok: 0, quorum: 0, lost: 16, ..PartitionHealth::default() };
     metrics.set_health(Health { members: vec![member("n2"), member("n3")], partitions, ..Health::default() });
     metrics.request_ended(crate::metrics::Op::Put, None, crate::metrics::Level::Quorum, RequestResult::Timeout, 900);
     metrics.load.end_second();

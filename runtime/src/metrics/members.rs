@@ -15,7 +15,7 @@ impl Metrics {
     }
 
     fn set_partitions(&self, health: PartitionHealth) {
-        let PartitionHealth { ok, quorum, lost, failures_tolerated } = health;
+        let PartitionHealth { ok, quorum, lost, failures_tolerated, .. } = health;
         for (health, count) in [("ok", ok), ("quorum", quorum), ("lost", lost)] {
             self.partitions.get_or_create(&HealthLabel { health }).set(count as i64);
         }

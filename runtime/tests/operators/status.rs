@@ -2,19 +2,29 @@
 
 use crate::machines::{Machines, quorate};
 
+/// The verdict of the first line, and what stands behind its epoch.
+fn headline(said: &str) -> (&str, &str) {
+    let (verdict, rest) = said.lines().next().unwrap().split_once("  quorate, epoch ").expect(said);
+    let (epoch, summary) = rest.split_once(": ").expect(said);
+    assert!(epoch.parse::<u64>().is_ok_and(|epoch| epoch > 0), "{said}");
+    (verdict, summary)
+}
+
 #[test]
 fn the_first_line_says_who_is_down_and_what_still_works() {
     let mut machines = Machines::start(&["n1", "n2", "n3"]);
     let said = machines.status().1;
-    assert!(said.starts_with("OK  quorate: all 3 members are up; any one member may fail\n"), "{said}");
+    assert_eq!(headline(&said), ("OK", "all 3 members are up; in all 256 partitions any one member may fail"));
     machines.kill(2);
     let said = machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
-    assert!(said.starts_with("DEGRADED  quorate: n3 down for "), "{said}");
-    assert!(said.lines().next().unwrap().ends_with("; every key can be read and written; no other member may fail"));
+    let (verdict, summary) = headline(&said);
+    assert!(verdict == "DEGRADED" && summary.starts_with("n3 down for "), "{said}");
+    assert!(summary.ends_with("; every key can be read and written; in all 256 partitions no other member may fail"));
     assert!(said.contains("\nn3 keeps its place: start it again on the same data directory\n"), "{said}");
     machines.kill(1);
     let said = machines.wait_for_status("there is no quorum", |code, _| code == 75);
-    assert!(said.starts_with("FAIL  quorate: n2 down for "), "{said}");
+    let (verdict, summary) = headline(&said);
+    assert!(verdict == "FAIL" && summary.starts_with("n2 down for "), "{said}");
     machines.serve(1, "n2");
     machines.serve(2, "n3");
     machines.wait_for_status("both are back", |code, said| code == 0 && said.starts_with("OK"));

@@ -108,7 +108,8 @@ fn count_less(value: &mut Value, names: &[String], why: &str) {
 pub(super) fn text(report: &Report, console: &Console) -> String {
     let Report { value } = report;
     let verdict = report.text("verdict").to_uppercase();
-    let headline = format!("{verdict}  {}: {}", report.text("cluster"), report.text("summary"));
+    let (cluster, epoch) = (report.text("cluster"), number(value, "epoch"));
+    let headline = format!("{verdict}  {cluster}, epoch {epoch}: {}", report.text("summary"));
     let mut lines = vec![console.verdict(&headline), String::new()];
     lines.extend(table(report.members()));
     let keyspaces = value["keyspaces"].as_array().into_iter().flatten().map(|keyspace| {
@@ -120,11 +121,7 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
     lines.push(String::new());
     lines.extend(copies(report.members()));
     lines.push(format!("keyspaces  {}", keyspaces.collect::<Vec<_>>().join(", ")));
-    lines.push(format!(
-        "epoch {}, {partitions} partitions, seen by {}",
-        number(value, "epoch"),
-        report.text("seen_by")
-    ));
+    lines.push(format!("{partitions} partitions, seen by {}", report.text("seen_by")));
     for member in report.members() {
         let troubles = member["node"]["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str);
         lines.extend(troubles.map(|trouble| format!("{}  {trouble}", word(member, "name"))));
