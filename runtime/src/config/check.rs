@@ -251,6 +251,7 @@ impl Config {
             refill_share: self.sections.limits.refill.0,
             repair_interval: timeouts.repair.0,
             election_timeout: timeouts.election.0,
+            voters_max: self.sections.cluster.voters,
             lease: timeouts.lease.0,
             probe_interval: timeouts.probe.0,
             ..NodeConfig::default()

@@ -118,6 +118,9 @@ sections! {
         partitions: u16 = 256;
         /// Copies of each partition, at most 15. The default of 3 becomes the number of members when there are fewer.
         rf: u8 = 3;
+        /// How many members vote on changes of the cluster, if there are as many: 1, 3, 5, 7 or 9; the same on all members. Five can
+        /// lose two, seven three. Can be changed: voters come and go by the number of whoever leads.
+        voters: u8 = 5, [1, 3, 5, 7, 9];
         /// Whether an empty data directory founds this member. Only for the first start of a new cluster: a member that
         /// lost its disk must not be founded again.
         bootstrap: bool = false;

@@ -152,6 +152,7 @@ fn what_is_wrong_is_said_with_the_key_to_change() {
         ("[limits]\nwaiting = \"1MiB\"", "limits.waiting is 1MiB; it lies between 8MiB and 64GiB"),
         ("[limits]\nmax_batch = 5000", "limits.max_batch is 5000; it lies between 1 and 2047"),
         ("[cluster]\npartitions = 100", "cluster.partitions is 100; it is a power of two from 16 to 16384"),
+        ("[cluster]\nvoters = 4", "cluster.voters is 4; it takes 1, 3, 5, 7, 9"),
         ("[cluster]\nname = \"\"", "cluster.name is empty; give the cluster a name of its own"),
         ("[cluster]\nrf = 3", "cluster.rf is 3; it lies between 1 and the number of members, 1, at most 15"),
         ("[[keyspace]]\nmode = \"lww\"\nn = 2", "[[keyspace]] \"\": n is 2; it lies between 1 and cluster.rf, 1"),

@@ -222,6 +222,13 @@ impl<const WORDS: usize> Allowed<String> for [&str; WORDS] {
     }
 }
 
+impl<const COUNTS: usize> Allowed<u8> for [u8; COUNTS] {
+    fn problem(&self, value: &u8) -> Option<String> {
+        (!self.contains(value))
+            .then(|| format!("is {value}; it takes {}", self.map(|count| count.to_string()).join(", ")))
+    }
+}
+
 /// Any text but none; says what to do.
 pub(super) struct Filled(pub(super) &'static str);
 

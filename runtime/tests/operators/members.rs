@@ -123,3 +123,14 @@ fn a_member_that_has_lost_its_disk_needs_no_operator_where_that_is_allowed() {
     }
     machines.wait_for_status("n3 has its place again", |code, said| code == 0 && said.starts_with("OK"));
 }
+
+#[test]
+fn seven_members_vote_where_the_configuration_says_so() {
+    let file = |file: String| file.replace("partitions = 256", "partitions = 16\nvoters = 7");
+    let machines = Machines::start_with(&["n1", "n2", "n3", "n4", "n5", "n6", "n7"], file);
+    let until = Instant::now() + PATIENCE;
+    while !members(&machines, 0).iter().all(|member| member["votes"] == true) {
+        assert!(Instant::now() < until, "two more join the five of the founding");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
