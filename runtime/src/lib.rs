@@ -32,6 +32,8 @@ pub mod cluster;
 #[cfg(feature = "store")]
 pub mod config;
 #[cfg(feature = "store")]
+mod crowding;
+#[cfg(feature = "store")]
 pub mod disk;
 #[cfg(feature = "store")]
 pub mod driver;

@@ -1,7 +1,7 @@
 //! The newest lines of this process's log, for whoever looks at the node from outside.
 //!
 //! A log goes to standard error and is gone; what was said last is also kept here. Keys and values are never logged, so
-//! none stand here either.
+//! none stand here either. The event with most lines makes room for a new one, so that a burst buries nothing rare.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -14,8 +14,10 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 
-/// So many lines are kept.
-const LINES_MAX: usize = 50;
+use crate::crowding::most_dispensable;
+
+/// So many lines are kept: a few of each event that a bad day brings.
+const LINES_MAX: usize = 100;
 /// Longer ones end here.
 const LINE_BYTES_MAX: usize = 1_000;
 
@@ -51,10 +53,11 @@ impl LogTail {
             line.text.push('…');
         }
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if lines.len() == LINES_MAX {
-            lines.pop_front();
-        }
         lines.push_back(line);
+        if lines.len() > LINES_MAX {
+            let at = most_dispensable(&lines, |line| &line.event);
+            lines.remove(at);
+        }
     }
 
     /// All that are kept.
@@ -120,5 +123,21 @@ mod tests {
         assert_eq!((lines[0].level, lines[0].event.as_str()), (Level::WARN, "peer.silent"));
         assert_eq!(lines[0].text, "not a byte  number=2  peer=n2");
         assert_eq!(lines[LINES_MAX - 1].text.chars().count(), LINE_BYTES_MAX / 2 + 1);
+    }
+
+    #[test]
+    fn a_burst_of_one_event_pushes_out_no_other() {
+        let tail = LogTail::default();
+        let line = |event: &str, text: usize| LogLine {
+            time: String::new(),
+            level: Level::INFO,
+            event: event.to_owned(),
+            text: text.to_string(),
+        };
+        tail.push(line("leader.elected", 0));
+        (1..=3 * LINES_MAX).for_each(|number| tail.push(line("repair.diff", number)));
+        let lines = tail.lines();
+        assert_eq!((lines.len(), &lines[0]), (LINES_MAX, &line("leader.elected", 0)));
+        assert_eq!(lines.last(), Some(&line("repair.diff", 3 * LINES_MAX)));
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Ring {
 
 /// Show what has happened of late: the newest lines of every node's log, as one
 ///
-/// Each node keeps 50. Keys and values are never logged.
+/// Each node keeps 100; frequent events give way to rare ones. Keys and values are never logged.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
     /// Only events whose names begin so, such as cluster or peer.down
