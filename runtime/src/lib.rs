@@ -10,6 +10,7 @@
 //! | `cluster` | the cluster as clients see it, for every protocol they may speak                                 |
 //! | `applicant` | what a node says of itself that wants to be let in                                             |
 //! | `health`  | how the cluster fares, in the words that every door uses                                          |
+//! | `epochs`  | what the newest changes of the cluster did                                                       |
 //! | `stream`  | one connection as bytes, whatever carries it                                                     |
 //! | `config`  | from file, environment and flags to checked settings; `secret`: what must not show itself        |
 //! | `metrics` | what is counted; `load`: how busy the node was of late; `admin`: who may read it over HTTP         |
@@ -37,6 +38,8 @@ mod crowding;
 pub mod disk;
 #[cfg(feature = "store")]
 pub mod driver;
+#[cfg(feature = "store")]
+pub mod epochs;
 #[cfg(feature = "store")]
 pub mod health;
 #[cfg(feature = "store")]

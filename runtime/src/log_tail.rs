@@ -72,11 +72,16 @@ impl<S: Subscriber> Layer<S> for &'static LogTail {
         event.record(&mut words);
         let Words { event: name, text, figures } = words;
         let level = *event.metadata().level();
-        let mut time = String::new();
-        // Where the calendar cannot be written, the line stands without.
-        let _ = SystemTime.format_time(&mut Writer::new(&mut time));
-        self.push(LogLine { time, level, event: name, text: text + &figures });
+        self.push(LogLine { time: timestamp(), level, event: name, text: text + &figures });
     }
+}
+
+/// This moment, as the log writes it.
+pub(crate) fn timestamp() -> String {
+    let mut time = String::new();
+    // Where the calendar cannot be written, the line stands without.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+    time
 }
 
 /// What an event says.

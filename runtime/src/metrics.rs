@@ -9,21 +9,27 @@
 //! | `requests` | client requests that have ended                   |
 //! | `members`  | the other members, and how the cluster fares      |
 //! | `homes`    | what other homes were asked for clients           |
+//! | `upkeep`   | gossip, hints, comparisons and moves              |
 
 mod homes;
 mod labels;
 mod members;
 mod requests;
+mod upkeep;
 
 pub use homes::HomeFigures;
-pub use labels::{HomeOp, HomeResult, Level, NodeState, Op, RequestResult, StallCause};
+pub use labels::{
+    Direction, DropReason, HomeOp, HomeResult, Level, MerkleResult, NodeState, Op, PeerChange, RequestResult,
+    StallCause,
+};
 
 use crate::bad_ends::BadEnds;
+use crate::epochs::Epochs;
 use crate::health::{Copies, Health};
 use crate::load::Load;
 use labels::{
-    ApiLabel, CauseLabel, DurationLabels, HealthLabel, HomeLabels, KindLabel, OpLabel, PeerLabel, PeerStateLabels,
-    RequestLabels, StateLabel,
+    ApiLabel, CauseLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, HomeLabels, KindLabel, OpLabel,
+    PeerLabel, PeerStateLabels, ReasonLabel, RequestLabels, ResultLabel, StateLabel, ToLabel,
 };
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -79,6 +85,8 @@ macro_rules! metrics {
             pub load: Load,
             /// Requests that ended badly and that the log has not told of.
             pub bad_ends: BadEnds,
+            /// What the newest changes of the cluster did.
+            pub epochs: Epochs,
             health: Mutex<Health>,
             copies: Mutex<Copies>,
             clock_doubt: Mutex<Option<String>>,
@@ -100,6 +108,7 @@ macro_rules! metrics {
                     troubles: Troubles::default(),
                     load: Load::default(),
                     bad_ends: BadEnds::default(),
+                    epochs: Epochs::default(),
                     health: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
@@ -126,16 +135,20 @@ metrics! {
         "quorate_replica_duration_seconds", "Time from such a question to its answer";
     pub read_repairs: Counter, "quorate_read_repairs",
         "Times that a read wrote back what homes lacked, before its answer or in the background";
-    pub repair_equal: Counter, "quorate_repair_equal", "Comparisons with a member that found all copies equal";
+    merkle_exchanges: Family<ResultLabel, Counter>, "quorate_merkle_exchanges",
+        "Comparisons with a member that found all copies equal, or keys of a partition that differ";
+    pub repair_completed: Gauge, "quorate_repair_last_completed_timestamp_seconds",
+        "When a comparison last found all copies equal; 0 while none has since the start";
     repair_oldest_seconds: Gauge, "quorate_repair_oldest_seconds",
         "How long ago that member was found equal that was so longest ago";
     repair_bytes: Counter, "quorate_repair_bytes", "Bytes sent to other members to compare copies";
-    pub repair_keys: Counter, "quorate_repair_keys", "Keys that one of two copies lacked when they were compared";
+    pub repair_keys: Counter, "quorate_merkle_keys_repaired",
+        "Keys that one of two copies lacked when they were compared, and is brought";
     sloppy_writes: Counter, "quorate_sloppy_writes", "Writes that were acknowledged with others standing in for homes";
     sloppy_reads: Counter, "quorate_sloppy_reads", "Reads that were answered with others standing in for homes";
     pub hints_stored: Counter, "quorate_hints_stored", "Writes that a member has missed and this node keeps for it";
     pub hints_replayed: Counter, "quorate_hints_replayed", "Keys that a member was brought after it had missed them";
-    hints_refused: Family<CauseLabel, Counter>, "quorate_hints_refused",
+    hints_dropped: Family<ReasonLabel, Counter>, "quorate_hints_dropped",
         "Partitions of which a member has missed more than is noted key by key";
     pub hints_bytes: Gauge, "quorate_hints_bytes", "Bytes kept for members that were away, since this node started";
     pub hints_oldest_seconds: Gauge, "quorate_hints_oldest_seconds", "For how long the member has waited that has waited longest";
@@ -147,6 +160,17 @@ metrics! {
     node_state: Family<StateLabel, Gauge>, "quorate_node_state", "1 for the state this node is in";
     pub epoch: Gauge, "quorate_cluster_epoch", "Epoch of the cluster's configuration";
     pub config_term: Gauge, "quorate_config_term", "Term of the configuration log: each new leader begins one";
+    pub leader_changes: Counter, "quorate_config_leader_changes", "New leaders of the configuration log that this node has seen";
+    pub commit_lag: Gauge, "quorate_config_commit_lag_entries",
+        "Entries of the configuration log that this node has, and does not act by yet";
+    rebalance_bytes: Family<DirectionLabel, Counter>, "quorate_rebalance_bytes",
+        "Bytes of keys and values for copies that are not whole yet: of partitions that move, and of lost disks";
+    pub moves_pending: Gauge, "quorate_rebalance_moves_pending", "Partitions that are on their way to other members";
+    gossip_messages: Family<GossipLabels, Counter>, "quorate_gossip_messages", "Messages that find out who is there";
+    peer_suspicion: Family<PeerLabel, Gauge>, "quorate_peer_suspicion",
+        "What gossip says of a member: 0 it is there, 1 it is suspected, 2 it is down";
+    peer_changes: Family<ToLabel, Counter>, "quorate_peer_state_changes",
+        "Times that gossip found a member suspect, down or up again, or that one left";
     members: Family<StateLabel, Gauge>, "quorate_cluster_members", "Members by whether they can be reached";
     partitions: Family<HealthLabel, Gauge>, "quorate_cluster_partitions", "Partitions by health, as seen from here";
     failures_tolerated: Gauge, "quorate_cluster_failures_tolerated",
@@ -200,8 +224,9 @@ impl Metrics {
             vec![("version", version.to_owned()), ("commit", commit.to_owned()), ("schema", schema.to_owned())];
         registry.register("quorate_build", "The build that runs", Info::new(labels));
         let metrics = Self::with(registry);
-        // The first stall must show as a rise, and nothing can rise that was not there.
+        // The first of anything must show as a rise, and nothing can rise that was not there.
         StallCause::ALL.iter().for_each(|&cause| metrics.stalled_for(cause, 0, 0));
+        metrics.zero_upkeep();
         metrics
     }
 
@@ -214,11 +239,6 @@ impl Metrics {
         let labels = CauseLabel { cause: cause.label() };
         self.stall_counts.get_or_create(&labels).inc_by(times);
         self.stall_seconds.get_or_create(&labels).inc_by(micros as f64 / 1e6);
-    }
-
-    /// Counts a partition of which a member has missed more than is noted by key.
-    pub fn hints_refused(&self, is_late: bool) {
-        self.hints_refused.get_or_create(&CauseLabel { cause: if is_late { "age" } else { "bytes" } }).inc();
     }
 
     /// Counts a request for which others stood in for homes, if it was served.
@@ -328,7 +348,7 @@ mod tests {
         let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
         metrics.set_health(Health { members: vec![member("n2"), member("n3")], ..Health::default() });
         let series = |text: String| text.lines().filter(|line| !line.starts_with('#')).count();
-        assert!(series(metrics.encode()) < 100, "at rest");
+        assert!(series(metrics.encode()) < 130, "at rest");
         for &op in Op::ALL {
             for &level in Level::ALL {
                 for &result in RequestResult::ALL {
@@ -337,7 +357,7 @@ mod tests {
             }
         }
         let all = series(metrics.encode());
-        assert!(all < 850, "{all} with every label in use");
+        assert!(all < 880, "{all} with every label in use");
     }
 
     #[test]

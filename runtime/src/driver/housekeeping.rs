@@ -75,6 +75,8 @@ impl Driver {
         let equal = self.node.equal().into_iter().map(|(member, at)| (view.name_of(member), ago(at)));
         let (term, leader) = self.node.leader();
         metrics.config_term.set(term.0 as i64);
+        let written = self.node.last_entry().map_or(0, |entry| entry.epoch.0);
+        metrics.commit_lag.set(written.saturating_sub(view.epoch()) as i64);
         metrics.set_copies(Copies {
             kept_for: kept_for.collect(),
             equal: equal.collect(),
@@ -97,6 +99,7 @@ impl Driver {
         metrics.wal_kept_bytes.set(storage.log_bytes as i64);
         metrics.wal_bytes.inc_by(storage.log_bytes_written.saturating_sub(self.log_bytes_seen));
         self.log_bytes_seen = storage.log_bytes_written;
+        self.changes.tell(metrics);
         self.told.bad_ends(self.now.monotonic, metrics);
         self.told.standing(self.node.standing(), &self.cluster);
         self.cluster.set_figures(Figures {

@@ -10,6 +10,9 @@ use crate::cluster::MemberView;
 impl Driver {
     /// The node acts under another configuration: who is a member, and who keeps what.
     pub(super) fn configured(&mut self, notice: &ConfigurationNotice) {
+        if let Some(state) = self.node.cluster() {
+            self.changes.observe(state, &self.cluster);
+        }
         match notice {
             ConfigurationNotice::Configured { .. } | ConfigurationNotice::Learned { .. } => {
                 if let Some(state) = self.node.cluster() {

@@ -20,15 +20,18 @@
 
 mod accept;
 mod callers;
+mod changes;
 mod clients;
 mod clock;
 mod housekeeping;
+mod leadership;
 mod listings;
 mod members;
 mod notices;
 mod pace;
 mod questions;
 mod stalls;
+mod traffic;
 
 pub use accept::{accept_clients, accept_inside};
 pub(crate) use notices::why_blank;
@@ -57,14 +60,17 @@ use tokio::sync::{Notify, watch};
 use crate::applicant::Applicant;
 use crate::cluster::{Cluster, ClusterView, MemberView};
 use crate::disk::FileDisk;
+use crate::metrics::Direction;
 use crate::peer::{PeerCounters, PeerHost, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{CallRequest, Endpoint, SessionCall, SessionLimits};
 use crate::storage::{Engine, Failure, StorageFigures};
 use crate::stream::Stream;
 use callers::{Caller, ConnectionId};
+use changes::Changes;
 use clients::Clients;
 use clock::Clock;
+use leadership::Leadership;
 use listings::Listings;
 use notices::Told;
 use pace::Pace;
@@ -143,6 +149,8 @@ struct Driver {
     /// After how long a member that has lost its disk gets its place back by itself; never, if zero.
     replace_after: Duration,
     told: Told,
+    changes: Changes,
+    leadership: Leadership,
     stalls: Stalls,
     pulse: Arc<Pulse>,
 }
@@ -179,6 +187,8 @@ impl Host {
             in_turn: false,
             turn_began: Instant::ZERO,
             pace: Pace::default(),
+            changes: Changes::since(node.cluster()),
+            leadership: Leadership::default(),
             node,
             engine,
             peers,
@@ -451,6 +461,7 @@ impl Driver {
         self.now = self.clock.now();
         if let Input::Message { from, message } = &input {
             self.questions.on_message(*from, &message.body, self.now.monotonic, &self.cluster);
+            traffic::count(&message.body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
         }
         match &mut self.recorder {
             Some(recorder) if recorder.is_on() => {
@@ -468,6 +479,7 @@ impl Driver {
             match effect {
                 Effect::Send { to, message } => {
                     self.questions.on_send(to, &message.body, self.now.monotonic, &self.cluster);
+                    traffic::count(&message.body, Direction::Out, to, self.node.cluster(), &self.cluster.metrics);
                     self.peers.send(to, &message);
                 }
                 Effect::Reply { call, response } => self.answer(call, response),
@@ -596,6 +608,7 @@ impl Driver {
             }
         }
         self.mark_when_idle();
+        self.leadership.observe(self.node.leader(), &self.cluster);
         Ok(())
     }
 
@@ -632,3 +645,6 @@ impl Driver {
         [mark, deadline, commit].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
     }
 }
+
+#[cfg(test)]
+mod tests;

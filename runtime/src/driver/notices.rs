@@ -1,20 +1,19 @@
 //! What the node says about itself, for the log, the metrics and the clients.
 
 use quorate_core::Standing;
-use quorate_core::cluster::ClusterState;
 use quorate_core::effect::{
-    BlankReason, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, HintNotice, IdentityNotice,
-    MembershipNotice, Notice, PhaseKind, RepairNotice,
+    BlankReason, ClockNotice, ConfigurationNotice, CoordinatorNotice, HintNotice, IdentityNotice, MembershipNotice,
+    Notice, PhaseKind, RepairNotice,
 };
 use quorate_core::id::NodeId;
 use quorate_core::time::{Duration, Instant, Now};
 use std::collections::{BTreeMap, BTreeSet};
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::bad_ends::{BadEnd, SIBLINGS_MANY};
 use crate::cluster::{Cluster, ClusterView, Figures, MemberView, clock_doubt};
 use crate::health::Health;
-use crate::metrics::{Metrics, NodeState};
+use crate::metrics::{DropReason, MerkleResult, Metrics, NodeState, PeerChange};
 
 /// Clock refusals of one peer are logged this often at most.
 const CLOCK_NOTE_INTERVAL: Duration = Duration::from_secs(10);
@@ -90,11 +89,10 @@ impl Told {
             Notice::Configuration(notice) => configured(&notice),
             Notice::Clock(notice) => clock(&notice, cluster),
             Notice::Hints(notice) => self.hints(notice, cluster),
-            Notice::Repair(notice) => repair(notice, &mut self.differed, cluster),
-            Notice::ConfigLog(ConfigLogNotice::Leads { term, .. }) => {
-                info!(ev = "leader.elected", %term, "this node leads the configuration log");
-            }
-            Notice::Membership(notice) => present(notice, &cluster.view().name_of(notice.node())),
+            Notice::Repair(notice) => self.repair(notice, now, &cluster.metrics),
+            // Who leads is told on every node that knows it: see `leadership`.
+            Notice::ConfigLog(_) => {}
+            Notice::Membership(notice) => present(notice, cluster),
         }
     }
 
@@ -129,16 +127,16 @@ impl Told {
                 }
             }
             HintNotice::Everything { home, is_late } => {
-                cluster.metrics.hints_refused(is_late);
+                let reason = if is_late { DropReason::Age } else { DropReason::Bytes };
+                cluster.metrics.hints_dropped(reason).inc();
                 // Once for each of its partitions would be too much.
                 if self.missing_much.insert(home) {
-                    let why = if is_late {
-                        "it has been away for longer than limits.hints_age"
-                    } else {
-                        "limits.hints has no room"
+                    let (ev, why) = match reason {
+                        DropReason::Age => ("hint.expired", "it has been away for longer than limits.hints_age"),
+                        DropReason::Bytes => ("hint.refused", "limits.hints has no room"),
                     };
-                    warn!(ev = "hint.refused", peer = %home, why, "it is no longer noted key by key what a member misses: what it \
-                          lacks is looked for once it is back");
+                    warn!(ev, peer = %home, why, "it is no longer noted key by key what a member misses: what it lacks is \
+                          looked for once it is back");
                 }
             }
             HintNotice::Taken { .. } => drop(cluster.metrics.hints_replayed.inc()),
@@ -146,6 +144,27 @@ impl Told {
                 self.missing.remove(&home);
                 self.missing_much.remove(&home);
                 info!(ev = "hint.replayed", peer = %home, "a member has got everything that was kept for it");
+            }
+        }
+    }
+
+    /// What homes find when they compare themselves. They do that all the time: a repair starts with a difference.
+    fn repair(&mut self, notice: RepairNotice, now: Now, metrics: &Metrics) {
+        match notice {
+            RepairNotice::Equal { with } => {
+                metrics.merkle_exchanges(MerkleResult::Equal).inc();
+                metrics.repair_completed.set((now.wall.as_micros() / 1_000_000) as i64);
+                if self.differed.remove(&with) {
+                    info!(ev = "repair.done", peer = %with, "the copies are the same again");
+                }
+            }
+            RepairNotice::Differed { with, keys } => {
+                metrics.merkle_exchanges(MerkleResult::Diff).inc();
+                metrics.repair_keys.inc_by(keys);
+                if self.differed.insert(with) {
+                    info!(ev = "repair.start", peer = %with, "the copies are not the same; their keys are compared");
+                }
+                info!(ev = "repair.diff", peer = %with, keys, "two copies differ; what one lacks will be brought to it");
             }
         }
     }
@@ -208,30 +227,27 @@ fn why_joining(view: &ClusterView) -> String {
     )
 }
 
-/// Who is there, for the log.
-fn present(notice: MembershipNotice, name: &str) {
-    match notice {
-        MembershipNotice::Suspected { .. } => info!(ev = "peer.suspect", "{name} does not answer; others are asked"),
-        MembershipNotice::Down { .. } => warn!(ev = "peer.down", "{name} is down: nobody hears it"),
-        MembershipNotice::Alive { .. } => info!(ev = "peer.up", "{name} is there again"),
-    }
-}
-
-/// What homes find when they compare themselves, for the log and the metrics.
-fn repair(notice: RepairNotice, differed: &mut BTreeSet<NodeId>, cluster: &Cluster) {
-    match notice {
-        RepairNotice::Equal { with } => {
-            cluster.metrics.repair_equal.inc();
-            if differed.remove(&with) {
-                info!(ev = "repair.done", peer = %with, "the copies are the same again");
-            }
+/// Who is there, for the log and the metrics.
+fn present(notice: MembershipNotice, cluster: &Cluster) {
+    let view = cluster.view();
+    // Rumours outlive a member, and its series must not.
+    let Some(MemberView { name, .. }) = view.member(notice.node()) else { return };
+    let (change, suspicion) = match notice {
+        MembershipNotice::Alive { .. } => {
+            info!(ev = "peer.up", "{name} is there again");
+            (PeerChange::Up, 0)
         }
-        RepairNotice::Differed { with, keys } => {
-            differed.insert(with);
-            cluster.metrics.repair_keys.inc_by(keys);
-            info!(ev = "repair.diff", peer = %with, keys, "two copies differ; what one lacks will be brought to it");
+        MembershipNotice::Suspected { .. } => {
+            info!(ev = "peer.suspect", "{name} does not answer; others are asked");
+            (PeerChange::Suspect, 1)
         }
-    }
+        MembershipNotice::Down { .. } => {
+            warn!(ev = "peer.down", "{name} is down: nobody hears it");
+            (PeerChange::Down, 2)
+        }
+    };
+    cluster.metrics.peer_changes(change).inc();
+    cluster.metrics.set_suspicion(name.clone(), suspicion);
 }
 
 /// What time it is, for the log, the metrics and `/readyz?verbose`.
@@ -262,17 +278,13 @@ fn clock(notice: &ClockNotice, cluster: &Cluster) {
 /// What the cluster is now, as the log tells it.
 fn configured(notice: &ConfigurationNotice) {
     match notice {
-        // Every start tells where it stands.
-        ConfigurationNotice::Configured { epoch } if *epoch == ClusterState::FOUNDED => {}
-        ConfigurationNotice::Configured { epoch } => info!(ev = "cluster.epoch", %epoch, "the cluster has changed"),
+        // What an epoch did is told by `changes`.
+        ConfigurationNotice::Configured { .. } | ConfigurationNotice::Member { present: false, .. } => {}
         ConfigurationNotice::Learned { group, partition, epoch } => {
-            info!(ev = "cluster.partition", %group, %partition, %epoch, "a peer told who keeps a partition now");
+            debug!(ev = "cluster.partition", %group, %partition, %epoch, "a peer told who keeps a partition now");
         }
         ConfigurationNotice::Member { node, address, present: true } => {
             info!(ev = "cluster.member", peer = %node, address, "a member came, or came back");
-        }
-        ConfigurationNotice::Member { node, present: false, .. } => {
-            info!(ev = "cluster.member", peer = %node, "a member left");
         }
         ConfigurationNotice::Gap { wanted } => {
             warn!(ev = "cluster.gap", %wanted, "a change of the cluster came before those that it builds on");

@@ -113,6 +113,46 @@ labelled! {
         Thread = "thread",
     }
 }
+labelled! {
+    /// Which way a message went.
+    Direction {
+        /// To this node.
+        In = "in",
+        /// From it.
+        Out = "out",
+    }
+}
+labelled! {
+    /// What has become of a member, by gossip or by a change of the cluster.
+    PeerChange {
+        /// It is there again.
+        Up = "up",
+        /// It does not answer, and may still speak up.
+        Suspect = "suspect",
+        /// It has not.
+        Down = "down",
+        /// It is no member any more.
+        Left = "left",
+    }
+}
+labelled! {
+    /// Why hints are not kept key by key.
+    DropReason {
+        /// Their home has been away for too long.
+        Age = "age",
+        /// There is no room.
+        Bytes = "bytes",
+    }
+}
+labelled! {
+    /// What two homes found when they compared their copies.
+    MerkleResult {
+        /// All that both keep is the same.
+        Equal = "equal",
+        /// The keys of a partition are not.
+        Diff = "diff",
+    }
+}
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(super) struct RequestLabels {
@@ -177,4 +217,30 @@ pub(super) struct KindLabel {
 pub(super) struct PeerStateLabels {
     pub(super) peer: String,
     pub(super) state: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct ReasonLabel {
+    pub(super) reason: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct ResultLabel {
+    pub(super) result: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct ToLabel {
+    pub(super) to: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct DirectionLabel {
+    pub(super) dir: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct GossipLabels {
+    pub(super) kind: &'static str,
+    pub(super) dir: &'static str,
 }

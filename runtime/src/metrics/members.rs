@@ -74,6 +74,8 @@ impl Metrics {
             }
             None => drop(self.peer_round_trips.remove(&label)),
         }
+        // Whoever gossip says nothing of is there.
+        drop(self.peer_suspicion.get_or_create(&label));
         self.peer_queues.get_or_create(&label).set(way.queued_bytes as i64);
         let dropped = self.peer_drops.get_or_create(&label);
         // A member that went and came back is counted anew; a counter only grows.
@@ -87,6 +89,7 @@ impl Metrics {
         }
         self.peer_round_trips.remove(&label);
         self.clock_offsets.remove(&label);
+        self.peer_suspicion.remove(&label);
         self.peer_queues.remove(&label);
         self.peer_drops.remove(&label);
         self.forget_home(name);

@@ -7,6 +7,7 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;
+mod leaders;
 mod machines;
 mod members;
 mod page;

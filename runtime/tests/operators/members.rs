@@ -81,8 +81,15 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
         std::thread::sleep(Duration::from_millis(50));
     }
 
+    let moved = |at: usize, dir: &str| machines.metric(at, &format!("quorate_rebalance_bytes_total{{dir=\"{dir}\"}}"));
+    assert!(moved(fourth, "in") > 0.0 && (0..3).any(|at| moved(at, "out") > 0.0));
+
     let (code, said) = cluster(&["remove", "n2"]);
     assert!(code == 0 && said.contains("GONE  n2"), "{said}");
+    let (_, said) = cluster(&["events"]);
+    for event in ["leader.elected", "n4 joined", "move.start", "move.done", "n2 is to leave", "peer.left"] {
+        assert!(said.contains(event), "{event}\n{said}");
+    }
     let (code, said) = cluster(&["remove", "n3"]);
     assert!(code != 0 && said.contains("too few members"), "{said}");
     machines.kill(1);
