@@ -226,6 +226,10 @@ impl ClusterView {
     pub fn me(&self) -> usize {
         self.me
     }
+    /// This node's name.
+    pub fn own_name(&self) -> &str {
+        &self.members[self.me].name
+    }
     /// The id of the member at that place as `CLUSTER` commands spell it: 40 hex digits that follow from the names of
     /// cluster and member, so every node says the same without asking.
     pub fn hex_id(&self, member: usize) -> &str {

@@ -7,8 +7,11 @@
 //! | `/readyz?quorum` | the same, and 503 also while a partition has no majority of its homes |
 //! | `/metrics` | everything counted, as OpenMetrics text |
 //! | `/v1/status` | the cluster as this node sees it, and how this node fares, as JSON |
+//! | `/v1/members` | the members alone, who leads, and who asks to be let in |
 //! | `/v1/ring` | who keeps which partition |
-//! | `/ui/` | the same for people: one page, with script and without |
+//! | `/v1/epochs` | what the newest changes of the cluster did |
+//! | `/v1/events` | the newest lines of this node's log; with `?of=NAME` those whose events begin so |
+//! | `/ui/` | the status for people: one page, with script and without |
 //! | `/v1/kv/KEY` | one key: `GET`, `PUT`, `DELETE` ([`keys`]) |
 //!
 //! `/livez` asks nothing of other members: were it to depend on them, one cut in the network would have every process
@@ -24,6 +27,7 @@
 
 mod connections;
 mod gate;
+mod history;
 mod keys;
 mod page;
 mod process;
@@ -181,6 +185,12 @@ pub fn spawn(listener: std::net::TcpListener, status: Arc<Status>) -> std::io::R
 fn router(status: Arc<Status>) -> Router {
     let guarded = Router::new()
         .route("/v1/status", get(|State(status): State<Arc<Status>>| async move { json(&report::report(&status)) }))
+        .route(
+            "/v1/members",
+            get(|State(status): State<Arc<Status>>| async move { json(&report::membership(&status)) }),
+        )
+        .route("/v1/epochs", get(|State(status): State<Arc<Status>>| async move { json(&history::epochs(&status)) }))
+        .route("/v1/events", get(events))
         .route("/v1/ring", get(|State(status): State<Arc<Status>>| async move { json(&report::ring(&status)) }))
         .route("/ui/", get(|State(status): State<Arc<Status>>| async move { page::page(&report::report(&status)) }))
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
@@ -193,7 +203,8 @@ fn router(status: Arc<Status>) -> Router {
         .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
         .layer(DefaultBodyLimit::max(Config::VALUE_BYTES_LIMIT))
         .fallback(|| async {
-            (StatusCode::NOT_FOUND, "there are /ui/, /livez, /readyz, /metrics, /v1/status and /v1/kv/KEY\n")
+            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/epochs, /v1/events";
+            (StatusCode::NOT_FOUND, format!("there are {paths} and /v1/kv/KEY\n"))
         })
         .with_state(status)
 }
@@ -246,6 +257,13 @@ async fn metrics(State(status): State<Arc<Status>>) -> Response {
     process::measure(&status.metrics);
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], status.metrics.encode()).into_response()
+}
+
+async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<String, String>>) -> Response {
+    if let Some(unknown) = query.keys().find(|name| *name != "of") {
+        return (StatusCode::BAD_REQUEST, format!("there is no parameter '{unknown}', only of\n")).into_response();
+    }
+    json(&history::events(&status, query.get("of").map_or("", String::as_str)))
 }
 
 /// Nobody gets past it without leave.

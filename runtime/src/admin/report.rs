@@ -4,12 +4,13 @@
 //! Of the others it knows whether they can be reached; what they hold and how busy they are stands in their own reports,
 //! under `node` of their entry. Times are in microseconds, sizes in bytes.
 
+use super::history::log_line;
 use super::{Status, process};
 use crate::applicant::Applicant;
 use crate::cluster::ClusterView;
-use crate::health::{Copies, Health, Verdict};
+use crate::health::{Copies, Health};
 use crate::load::{Served, together};
-use crate::log_tail::{LogLine, log_tail};
+use crate::log_tail::log_tail;
 use crate::metrics::NodeState;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ const LOAD_SECONDS: usize = 10;
 
 pub(super) fn report(status: &Status) -> Value {
     let (cluster, health) = (status.cluster(), status.metrics.health());
-    let (verdict, summary) = summary(status, &health);
+    let (verdict, summary) = status.metrics.summary(cluster.own_name(), &health);
     let partitions = health.partitions;
     let keyspaces = cluster.founding().keyspaces().iter().map(|keyspace| {
         let (prefix, mode) = (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
@@ -31,7 +32,7 @@ pub(super) fn report(status: &Status) -> Value {
         "epoch": cluster.epoch(),
         "verdict": verdict.label(),
         "summary": summary,
-        "seen_by": cluster.members()[cluster.me()].name,
+        "seen_by": cluster.own_name(),
         "partitions": {
             "all": partitions.ok + partitions.quorum + partitions.lost,
             "ok": partitions.ok, "quorum": partitions.quorum, "lost": partitions.lost,
@@ -48,31 +49,25 @@ fn newcomer(card: &Applicant) -> Value {
     json!({ "name": card.name, "peer": card.peer, "client": card.client, "admin": card.admin })
 }
 
-fn log_line(line: &LogLine) -> Value {
-    json!({ "time": line.time, "level": line.level.as_str(), "event": line.event, "text": line.text })
+/// `/v1/members`: as `quorate cluster members` has them, without what each node says of itself.
+pub(super) fn membership(status: &Status) -> Value {
+    let (cluster, health) = (status.cluster(), status.metrics.health());
+    let mut members = members(status, &cluster, &health);
+    members.iter_mut().filter_map(Value::as_object_mut).for_each(|member| drop(member.remove("node")));
+    json!({
+        "schema": "quorate.members/1",
+        "epoch": cluster.epoch(),
+        "seen_by": cluster.own_name(),
+        "leader": status.metrics.copies().leader,
+        "members": members,
+        "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
+    })
 }
 
 /// `/v1/ring`: who keeps which partition. It changes with the epoch only.
 pub(super) fn ring(status: &Status) -> Value {
     let cluster = status.cluster();
     json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.homes() })
-}
-
-/// What to know first. A node that counts for nothing says only why: it knows little of the others.
-fn summary(status: &Status, health: &Health) -> (Verdict, String) {
-    let name = || status.cluster().members()[status.cluster().me()].name.clone();
-    match status.metrics.node_state() {
-        NodeState::Starting if !health.awaited.is_empty() => {
-            let awaited = health.awaited.join(", ");
-            (Verdict::Fail, format!("the first start needs every member once; waiting for {awaited}"))
-        }
-        NodeState::Starting => (Verdict::Fail, format!("{} is starting", name())),
-        NodeState::Blank => {
-            let why = status.metrics.why_blank().unwrap_or_default();
-            (Verdict::Fail, format!("{} stays out: {why}", name()))
-        }
-        NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
-    }
 }
 
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {

@@ -158,7 +158,20 @@ fn metrics_are_served_with_what_the_system_knows() {
         let memory = body.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
         assert_ne!(memory, "process_resident_memory_bytes 0");
     }
-    assert_eq!(ask(&status, "/other").0, "HTTP/1.1 404 Not Found");
+}
+
+#[test]
+fn who_asks_for_what_is_not_there_is_told_what_is() {
+    let Bench { status, .. } = bench();
+    let (code, body) = ask(&status, "/other");
+    assert_eq!(code, "HTTP/1.1 404 Not Found");
+    for name in ["status", "members", "ring", "epochs", "events"] {
+        let path = format!("/v1/{name}");
+        assert!(body.contains(&path), "{body}");
+        let document: serde_json::Value = serde_json::from_str(&ask(&status, &path).1).unwrap();
+        assert_eq!(document["schema"], format!("quorate.{name}/1"));
+    }
+    assert_eq!(ask(&status, "/v1/events?since=1").0, "HTTP/1.1 400 Bad Request");
 }
 
 #[test]

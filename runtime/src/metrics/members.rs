@@ -1,8 +1,8 @@
 //! The other members, and how the cluster fares: written whenever something changes, read by every door.
 
-use super::Metrics;
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
-use crate::health::{Copies, Health, PartitionHealth};
+use super::{Metrics, NodeState};
+use crate::health::{Copies, Health, PartitionHealth, Verdict};
 use crate::peer::{PeerFigures, PeerState};
 use std::sync::PoisonError;
 use std::time::Instant;
@@ -39,6 +39,19 @@ impl Metrics {
     pub fn health(&self) -> Health {
         let health = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Health { disk: self.troubles.now(), clock: self.clock_doubt(), ..health }
+    }
+
+    /// What to know first, said by the node of that name. One that counts for nothing says only why: it knows little of the others.
+    pub fn summary(&self, name: &str, health: &Health) -> (Verdict, String) {
+        match self.node_state() {
+            NodeState::Starting if !health.awaited.is_empty() => {
+                let awaited = health.awaited.join(", ");
+                (Verdict::Fail, format!("the first start needs every member once; waiting for {awaited}"))
+            }
+            NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
+            NodeState::Blank => (Verdict::Fail, format!("{name} stays out: {}", self.why_blank().unwrap_or_default())),
+            NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
+        }
     }
 
     /// Notes how far the clock of a member is ahead of this node's.

@@ -8,7 +8,7 @@ use super::command::{Action, Command};
 use super::decode::Request;
 use super::exchange::{Exchange, Turn};
 use super::reply::Writer;
-use super::{attempts, cluster, connection, data, expiry, explain, server};
+use super::{attempts, cluster, connection, data, expiry, explain, overview, server};
 
 const NO_KEY: [i32; 3] = [0, 0, 0];
 const ONE_KEY: [i32; 3] = [1, 1, 1];
@@ -215,6 +215,14 @@ pub(super) static COMMANDS: &[Command] = &[
         NO_KEY,
         "quorate",
         "Compares this node's copies with every other member's now; `quorate cluster repair` asks all and waits.",
+    ),
+    row(
+        "q.cluster",
+        1,
+        Answer(overview::overview),
+        NO_KEY,
+        "quorate",
+        "Tells how the cluster fares, as this node sees it: verdict, summary, epoch, leader, partitions and members.",
     ),
     row(
         "q.epoch",

@@ -54,6 +54,7 @@ mod glob;
 mod missing;
 mod options;
 mod output;
+mod overview;
 mod reply;
 mod server;
 mod session;

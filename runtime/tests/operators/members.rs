@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::machines::{Machines, PATIENCE, quorate};
 
@@ -90,6 +90,20 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
     for event in ["leader.elected", "n4 joined", "move.start", "move.done", "n2 is to leave", "peer.left"] {
         assert!(said.contains(event), "{event}\n{said}");
     }
+    let document = |path: &str| serde_json::from_str::<Value>(&machines.ask(fourth, path)).unwrap();
+    let until = Instant::now() + PATIENCE;
+    while document("/v1/members")["members"].as_array().unwrap().iter().any(|member| member["name"] == "n2") {
+        assert!(Instant::now() < until, "n4 learns that n2 has left");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let epochs = document("/v1/epochs");
+    let changes = epochs["changes"].as_array().unwrap();
+    let came_and_went: Vec<&Value> = changes.iter().flat_map(|change| change["members"].as_array().unwrap()).collect();
+    let expected = [("n4", "joined"), ("n2", "leaving"), ("n2", "left")];
+    assert_eq!(came_and_went, expected.map(|(name, change)| json!({ "name": name, "change": change })).each_ref());
+    assert!(changes.iter().any(|change| change["moves"]["done"].as_u64() > Some(0)), "{epochs}");
+    let left = document("/v1/events?of=peer.left");
+    assert_eq!((&left["events"][0]["text"], &left["events"][1]), (&"n2 is no member any more".into(), &Value::Null));
     let (code, said) = cluster(&["remove", "n3"]);
     assert!(code != 0 && said.contains("too few members"), "{said}");
     machines.kill(1);

@@ -21,6 +21,12 @@ fn the_first_line_says_who_is_down_and_what_still_works() {
     assert!(verdict == "DEGRADED" && summary.starts_with("n3 down for "), "{said}");
     assert!(summary.ends_with("; every key can be read and written; in all 256 partitions no other member may fail"));
     assert!(said.contains("\nn3 keeps its place: start it again on the same data directory\n"), "{said}");
+    let overview = machines.say(0, "Q.CLUSTER");
+    for told in
+        ["verdict $8 degraded", " n3 down for ", "failures_tolerated :0 $7 weakest :256", "state $4 down $5 votes :1"]
+    {
+        assert!(overview.contains(told), "{told}\n{overview}");
+    }
     machines.kill(1);
     let said = machines.wait_for_status("there is no quorum", |code, _| code == 75);
     let (verdict, summary) = headline(&said);
