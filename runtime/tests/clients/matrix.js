@@ -6,6 +6,66 @@ const { createClient, createCluster } = require('redis');
 
 const ports = process.argv.slice(2).map(Number);
 
+// A map of RESP 3 comes as an object, one of RESP 2 as names and values in turn.
+function fields(reply) {
+  if (!Array.isArray(reply)) return reply;
+  return Object.fromEntries(reply.flatMap((name, at) => (at % 2 ? [] : [[name, reply[at + 1]]])));
+}
+
+// In these three `call` sends any command, whose first argument is its key.
+
+async function ends(client, call) {
+  assert.equal(await call('SET', 'js:t', '1', 'EX', '100'), 'OK');
+  assert.ok(await client.ttl('js:t') > 90);
+  assert.ok(await client.persist('js:t'));
+  assert.equal(await client.ttl('js:t'), -1);
+  assert.ok(await client.expire('js:t', 50));
+  const { ttl } = fields(await call('Q.GET', 'js:t', 'META'));
+  assert.ok(ttl > 40000 && ttl <= 50000, ttl);
+  await call('Q.PUT', 'js:t', '2', 'TTL', '50');
+  await new Promise((wake) => setTimeout(wake, 60));
+  assert.equal(await client.get('js:t'), null);
+  assert.equal(await client.ttl('js:t'), -2);
+}
+
+async function besideEachOther(client, call) {
+  await client.del('sib:js');
+  for (const value of ['a', 'b']) await call('Q.PUT', 'sib:js', value);
+  const { values, ctx } = fields(await call('Q.GET', 'sib:js', 'META'));
+  assert.deepEqual(values.sort(), ['a', 'b']);
+  await assert.rejects(client.expire('sib:js', 50), /2 values that nobody has merged/);
+  // Whoever has read both replaces both.
+  await call('Q.PUT', 'sib:js', 'ab', 'CTX', ctx);
+  assert.deepEqual(await call('Q.SIBLINGS', 'sib:js'), ['ab']);
+  assert.ok(await client.expire('sib:js', 50));
+  assert.ok(await client.ttl('sib:js') > 40);
+}
+
+async function levels(call) {
+  const written = fields(await call('Q.PUT', 'js:l', 'v', 'LEVEL', 'all', 'META'));
+  assert.deepEqual([written.level, written.acks], ['all', 3]);
+  for (const [level, homes] of [['one', 1], ['quorum', 2], ['all', 3]]) {
+    const read = fields(await call('Q.GET', 'js:l', 'LEVEL', level, 'META'));
+    assert.deepEqual([read.values, read.version, read.level], [['v'], written.version, level]);
+    assert.ok(read.acks >= homes && read.via.length === read.acks, JSON.stringify(read));
+  }
+  await assert.rejects(call('Q.PUT', 'js:l', 'w', 'W', '4'), /LEVEL/);
+  await assert.rejects(call('Q.GET', 'js:l', 'LEVEL', 'linearizable'), /LEVEL/);
+}
+
+async function endsSiblingsAndLevels(client, call) {
+  await ends(client, call);
+  await besideEachOther(client, call);
+  await levels(call);
+}
+
+// A client of the whole cluster has many connections, so this is for the others.
+async function levelOfConnection(call) {
+  await call('Q.CONSISTENCY', 'READ', 'one', 'WRITE', 'all');
+  assert.equal(fields(await call('Q.PUT', 'js:l', 'v', 'META')).acks, 3);
+  assert.equal(fields(await call('Q.GET', 'js:l', 'META')).level, 'one');
+}
+
 async function ioredisPlain(port) {
   const client = new Redis(port);
   assert.equal(await client.set('js:a', '1'), 'OK');
@@ -18,13 +78,13 @@ async function ioredisPlain(port) {
     assert.equal(value, at % 2 ? String((at - 1) / 2) : 'OK');
   });
   assert.deepEqual(await client.mget('js:1', 'js:none'), ['1', null]);
-  assert.ok(await client.call('Q.GET', 'js:1', 'META'));
-  assert.equal(await client.set('js:t', '1', 'EX', 100), 'OK');
-  assert.ok(await client.ttl('js:t') > 90 && await client.persist('js:t') === 1 && await client.ttl('js:t') === -1);
+  const call = (...words) => client.call(...words);
+  await endsSiblingsAndLevels(client, call);
   await client.del('cas:js');
   assert.equal(await client.set('cas:js', '1', 'NX'), 'OK');
   assert.equal(await client.set('cas:js', '2', 'NX'), null);
   assert.equal(await client.incr('cas:js'), 2);
+  await levelOfConnection(call);
   client.disconnect();
 }
 
@@ -33,6 +93,7 @@ async function ioredisCluster(port) {
   for (let at = 0; at < 100; at++) await client.set(`jc:${at}`, at);
   for (let at = 0; at < 100; at++) assert.equal(await client.get(`jc:${at}`), String(at));
   assert.equal(client.nodes().length, 3);
+  await endsSiblingsAndLevels(client, (...words) => client.call(...words));
   client.disconnect();
 }
 
@@ -44,11 +105,15 @@ async function nodeRedis(port, RESP) {
   assert.equal(await client.del('nr:a'), 1);
   await client.set('nr:t', '1', { EX: 100 });
   assert.ok(await client.expire('nr:t', 50) && await client.ttl('nr:t') <= 50);
+  const call = (...words) => client.sendCommand(words);
+  await endsSiblingsAndLevels(client, call);
+  await levelOfConnection(call);
   await client.close();
   const cluster = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }], defaults: { RESP } });
   await cluster.connect();
   for (let at = 0; at < 50; at++) await cluster.set(`nc:${at}`, String(at));
   for (let at = 0; at < 50; at++) assert.equal(await cluster.get(`nc:${at}`), String(at));
+  await endsSiblingsAndLevels(cluster, (...words) => cluster.sendCommand(words[1], false, words));
   await cluster.close();
 }
 

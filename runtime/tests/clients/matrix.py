@@ -16,6 +16,13 @@ def refuses(call, words):
         raise AssertionError(f"not refused: {words}")
 
 
+def meta(client, *words):
+    """What a command tells with META: a map in RESP 3, names and values in turn in RESP 2."""
+    told = client.execute_command(*words, "META")
+    pairs = told.items() if isinstance(told, dict) else zip(told[::2], told[1::2])
+    return {name.decode(): value for name, value in pairs}
+
+
 def plain(port, protocol):
     client = redis.Redis(port=port, protocol=protocol)
     assert client.set("py:a", "1") and client.get("py:a") == b"1"
@@ -35,12 +42,12 @@ def plain(port, protocol):
     assert client.set("py:large", largest) and client.get("py:large") == largest
     refuses(lambda: client.set("py:large", largest + b"x"), "1048576")
     refuses(lambda: client.set("py:a", "1", nx=True), "only keys of chains")
-    assert client.execute_command("Q.PUT", "py:v", "old") is not None
-    assert client.execute_command("Q.GET", "py:v", "LEVEL", "quorum", "META") is not None
-    assert client.execute_command("Q.DEL", "py:v") is not None
     in_one_step(client)
     ends(client)
     beside_each_other(client, redis.Redis(port=port, protocol=protocol))
+    merged_by_context(client)
+    levels(client)
+    level_of_connection(redis.Redis(port=port, protocol=protocol, single_connection_client=True))
 
 
 def in_one_step(client):
@@ -67,11 +74,41 @@ def ends(client):
 def beside_each_other(one, other):
     one.delete("sib:k")
     assert one.set("sib:k", "a") and other.set("sib:k", "b")
-    told = one.execute_command("Q.GET", "sib:k", "META")
-    values = told[b"values"] if isinstance(told, dict) else told[told.index(b"values") + 1]
-    assert sorted(values) == [b"a", b"b"], told
+    assert sorted(meta(one, "Q.GET", "sib:k")["values"]) == [b"a", b"b"]
     # Whoever has read both replaces both.
     assert one.set("sib:k", "ab") and other.get("sib:k") == b"ab"
+
+
+def merged_by_context(client):
+    client.delete("sib:m")
+    for value in "ab":
+        client.execute_command("Q.PUT", "sib:m", value, "TTL", 100_000)
+    read = meta(client, "Q.GET", "sib:m")
+    assert sorted(read["values"]) == [b"a", b"b"], read
+    for new_end in (lambda: client.expire("sib:m", 50), lambda: client.pexpire("sib:m", 50), lambda: client.persist("sib:m")):
+        refuses(new_end, "2 values that nobody has merged")
+    client.execute_command("Q.PUT", "sib:m", "ab", "CTX", read["ctx"])
+    assert client.execute_command("Q.SIBLINGS", "sib:m") == [b"ab"]
+    assert client.expire("sib:m", 50) and 40 < client.ttl("sib:m") <= 50
+
+
+def levels(client):
+    written = meta(client, "Q.PUT", "py:l", "v", "LEVEL", "all")
+    assert (written["level"], written["acks"]) == (b"all", 3), written
+    for level, homes in ((b"one", 1), (b"quorum", 2), (b"all", 3)):
+        read = meta(client, "Q.GET", "py:l", "LEVEL", level)
+        assert (read["values"], read["version"], read["level"]) == ([b"v"], written["version"], level), read
+        assert len(read["via"]) == read["acks"] >= homes, read
+    refuses(lambda: client.execute_command("Q.PUT", "py:l", "w", "W", 4), "LEVEL")
+    refuses(lambda: client.execute_command("Q.GET", "py:l", "LEVEL", "linearizable"), "LEVEL")
+    assert meta(client, "Q.DEL", "py:l", "W", 3)["acks"] == 3
+    assert meta(client, "Q.GET", "py:l", "R", 1)["values"] == []
+
+
+def level_of_connection(client):
+    client.execute_command("Q.CONSISTENCY", "READ", "one", "WRITE", "all")
+    assert meta(client, "Q.PUT", "py:l", "v")["acks"] == 3
+    assert meta(client, "Q.GET", "py:l")["level"] == b"one"
 
 
 def cluster(port, protocol):
@@ -88,6 +125,9 @@ def cluster(port, protocol):
         pipe.get(f"pp:{number}")
     assert pipe.execute()[1::2] == [str(number).encode() for number in range(50)]
     assert client.cluster_keyslot("foo") == 12182
+    ends(client)
+    merged_by_context(client)
+    levels(client)
 
 
 for port in map(int, sys.argv[1:]):
