@@ -54,6 +54,8 @@ fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal
     machines.wait_for_status("n3 is back", |code, _| code == 0);
     let (code, said) = cluster(&["repair"]);
     assert!(code == 0 && said.starts_with("EQUAL  all copies are the same\n"), "{said}");
+    // Notes go a moment after what they name has arrived.
+    machines.wait_for_status("nothing is kept for n3", |_, said| !said.contains("has missed writes"));
     let (code, said) = cluster(&["merkle"]);
     assert!(code == 0 && said.starts_with("EQUAL  all copies were found the same within the last "), "{said}");
     let held = |at: usize| quorate(&folder, &["get", "k7", "--level", "one", "--addr", &machines.clients[at]]);
