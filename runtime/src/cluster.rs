@@ -4,10 +4,13 @@
 //! [`Cluster::set_peers`], [`Cluster::set_figures`]); whoever talks to clients reads from it: where keys live, which members can be reached, how
 //! this node fares. It lives on the node's thread, in an `Rc`. Nothing here knows a protocol or decides anything.
 
+mod standing;
+
 use crate::applicant::Applicant;
 use crate::health::{Health, MemberHealth, PartitionHealth};
 use crate::metrics::Metrics;
 use crate::peer::{Invitation, PeerFigures, PeerState};
+use quorate_core::Standing;
 use quorate_core::cluster::{ChainMembers, Change, ChangeError, ClusterRow, ClusterState, Home, Place};
 use quorate_core::config::Founding;
 use quorate_core::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId};
@@ -354,6 +357,8 @@ pub struct Cluster {
     awaited: RefCell<Vec<NodeId>>,
     /// Who asks for a place in the cluster.
     asking: RefCell<BTreeMap<NodeId, Asking>>,
+    /// What this node may do.
+    standing: watch::Sender<Standing>,
     partitions: Cell<PartitionHealth>,
     figures: Cell<Figures>,
     /// The view as threads beside the node's see it.
@@ -373,6 +378,7 @@ impl Cluster {
             ways: RefCell::default(),
             awaited: RefCell::default(),
             asking: RefCell::default(),
+            standing: watch::Sender::new(Standing::Starting),
             partitions: Cell::default(),
             figures: Cell::default(),
             metrics,
@@ -419,9 +425,14 @@ impl Cluster {
         self.count_reachable();
     }
 
-    /// Whether a member can be reached.
+    /// Whether a member can be reached, and answers for its copies.
     pub fn is_reachable(&self, member: NodeId) -> bool {
-        !self.unreachable.borrow().contains(&member)
+        let view = self.view();
+        if member == view.members[view.me].id {
+            !self.stays_out()
+        } else {
+            !self.unreachable.borrow().contains(&member)
+        }
     }
 
     /// The ways to all other members are these now: each second, and whenever one of them comes or goes. What is said of
@@ -461,6 +472,11 @@ impl Cluster {
             self.publish();
         }
         is_news
+    }
+
+    /// The connection to a node is gone: whoever comes under its number next may be another, and has to ask itself.
+    pub fn asks_no_more(&self, node: NodeId) {
+        self.asking.borrow_mut().remove(&node);
     }
 
     /// Whoever asks for a place now, and does not have it.
@@ -528,9 +544,10 @@ impl Cluster {
     /// Reckons anew what follows from who can be reached.
     fn count_reachable(&self) {
         {
-            let (view, unreachable) = (self.view.borrow(), self.unreachable.borrow());
-            self.metrics.set_members(view.members.len() - unreachable.len(), unreachable.len());
-            self.partitions.set(view.health(|member| !unreachable.contains(&member)));
+            let view = self.view();
+            let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
+            self.metrics.set_members(up, view.members.len() - up);
+            self.partitions.set(view.health(|member| self.is_reachable(member)));
         }
         self.publish();
     }
@@ -558,6 +575,7 @@ impl Cluster {
             awaited: awaited.map(|member| format!("{} at {}", member.name, member.peer)).collect(),
             newcomers: self.newcomers(),
             partitions: self.partitions.get(),
+            is_refused: self.is_refused(),
             disk: Vec::new(),
             clock: None,
         });
@@ -703,9 +721,23 @@ mod tests {
     }
 
     #[test]
-    fn a_node_always_reaches_itself() {
+    fn a_member_is_not_taken_for_one_that_has_asked_for_its_place_and_is_gone() {
+        let cluster = cluster();
+        cluster.asks_in(NodeId(3), Incarnation(77), "");
+        tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+        assert_eq!(cluster.metrics.health().unreachable(), "n3 (blank)");
+        cluster.asks_no_more(NodeId(3));
+        tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
+        assert!(cluster.is_reachable(NodeId(3)) && cluster.admitting("n3").is_none());
+    }
+
+    #[test]
+    fn a_node_reaches_itself_unless_it_stays_out() {
         let cluster = cluster();
         tell(&cluster, &[(1, PeerState::Down)]);
         assert!(cluster.is_reachable(NodeId(1)));
+        cluster.set_standing(Standing::Joining);
+        assert!(!cluster.is_reachable(NodeId(1)));
+        assert_eq!(counted(&cluster).1, "quorate_cluster_failures_tolerated 0");
     }
 }

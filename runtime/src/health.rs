@@ -21,6 +21,8 @@ pub struct Health {
     pub newcomers: Vec<Applicant>,
     /// How the partitions fare.
     pub partitions: PartitionHealth,
+    /// This node will never count on the data that it has, and speaks to no other member.
+    pub is_refused: bool,
     /// What is wrong with this node's own disk, the gravest first; added when the page is read.
     pub disk: Vec<Trouble>,
     /// Why this node's clock may not stamp new writes; added when the page is read.

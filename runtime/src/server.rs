@@ -43,7 +43,7 @@ use crate::config::Settings;
 use crate::disk::DirectoryError;
 use crate::driver::{Host, accept_clients, why_blank};
 use crate::metrics::Metrics;
-use crate::peer::{Peers, call, listen};
+use crate::peer::{PeerHost, Peers, call, listen};
 use crate::storage::{Failure, StartError};
 use crate::trouble::{TroubleKind, Troubles};
 use recover::{Recovered, recover};
@@ -221,23 +221,18 @@ async fn serve_here<T>(
     };
     let Recovered { node, engine, replayed, founding } = recovered;
     let settings = Settings { founding, ..settings };
-    let is_blank = node.sender().is_none();
-    let blank = is_blank.then(|| why_blank(BlankReason::NoIdentity));
+    let blank = node.sender().is_none().then(|| why_blank(BlankReason::NoIdentity));
     let (limits, timeouts) = (&settings.sections.limits, &settings.sections.timeouts);
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
     let peers = Peers::new(settings.me, settings.founding.clone(), limits.peer_buffer.bytes()).with_names(names);
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
     let keyspaces = cluster.view().keyspaces();
-    let host = Host::new(node, engine, peers, Rc::new(settings.endpoint(cluster)), wakeup);
+    cluster.set_standing(node.standing());
+    let host = Host::new(node, engine, peers, Rc::new(settings.endpoint(Rc::clone(&cluster))), wakeup);
     record(&host, &settings);
     host.set_members(settings.members.clone(), &settings.applicant);
-    let mut tasks = Vec::new();
-    // A node without an identity has nothing to say to anybody, and must not look as if it were there.
-    if !is_blank {
-        tasks.push(spawn_local(listen(Rc::clone(&host), callers)));
-        tasks.push(spawn_local(call(Rc::clone(&host), timeouts.connect.to_std())));
-    }
+    let meeting = spawn_local(meet_peers(Rc::clone(&host), Rc::clone(&cluster), callers, timeouts.connect.to_std()));
     host.set_clients_max(clients_max(limits.max_clients));
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     let accepting = spawn_local(accept_clients(Rc::clone(&host), clients));
@@ -259,12 +254,27 @@ async fn serve_here<T>(
             warn!(ev = "node.stop", clients = host.figures().clients, "some clients were not answered in time");
         }
     }
-    tasks.iter().for_each(tokio::task::JoinHandle::abort);
+    meeting.abort();
     driving.abort();
     if let Err(failure) = host.flush_storage() {
         error!(ev = "disk.error", "{failure}; the next start replays the log");
     }
     Ok(stopped)
+}
+
+/// Calls peers and answers their calls, until this node is refused. Then it has nothing to say to anybody, and must not look as if
+/// it were there; nor take the connections of a sound member whose twin it is.
+async fn meet_peers(host: Rc<Host>, cluster: Rc<Cluster>, callers: TcpListener, connect_timeout: Duration) {
+    tokio::select! {
+        biased;
+        () = cluster.until_refused() => {}
+        () = listen(Rc::clone(&host), callers) => {}
+        () = call(Rc::clone(&host), connect_timeout) => {}
+    }
+    host.peers(|peers| {
+        peers.close();
+        cluster.set_peers(peers.figures());
+    });
 }
 
 /// A recording that cannot begin keeps no node from serving.

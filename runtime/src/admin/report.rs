@@ -131,6 +131,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "commit": option_env!("QUORATE_COMMIT"),
         "uptime_us": micros(status.started.elapsed()),
         "troubles": troubles,
+        "refused": health.is_refused,
         "keys": metrics.keys.get(),
         "data_bytes": metrics.tree_bytes.get() + metrics.wal_kept_bytes.get(),
         "disk_free_bytes": space.free_bytes,

@@ -24,9 +24,11 @@ impl Driver {
         }
         self.cluster.set_peers(self.peers.figures());
         self.cluster.set_awaited(self.node.awaited());
-        // Not in the first second: a start meets its peers one after the other.
-        if self.now.monotonic >= Instant::ZERO + INTERVAL {
-            self.told.health(&self.cluster.metrics.health());
+        self.cluster.set_standing(self.node.standing());
+        let health = self.cluster.metrics.health();
+        // Not in the first second: a start meets its peers one after the other. And who has hung up knows nothing of them.
+        if self.now.monotonic >= Instant::ZERO + INTERVAL && !health.is_refused {
+            self.told.health(&health);
         }
     }
 

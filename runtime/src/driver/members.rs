@@ -47,6 +47,7 @@ impl Driver {
 
     /// Somebody asks to be let in, or this node need not ask any more.
     pub(super) fn identified(&mut self, notice: IdentityNotice) {
+        self.cluster.set_standing(self.node.standing());
         match notice {
             IdentityNotice::AsksIn { node, incarnation } => {
                 let card = self.peers.applicant(node).to_owned();

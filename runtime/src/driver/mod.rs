@@ -411,6 +411,7 @@ impl PeerHost for Host {
     fn lost(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_turn(&self.wakeup);
+        driver.cluster.asks_no_more(peer);
         driver.cluster.set_peers(driver.peers.figures());
         driver.feed(Input::PeerLost { peer });
     }

@@ -58,6 +58,8 @@ pub struct Peers {
     /// What strangers are told who want to know the cluster.
     invitation: Vec<u8>,
     changed: Rc<Notify>,
+    /// No connection is taken any more.
+    is_closed: bool,
     /// Where the clock of the heartbeats begins.
     begun: std::time::Instant,
 }
@@ -111,6 +113,7 @@ impl Peers {
             counters: PeerCounters::default(),
             invitation: Vec::new(),
             changed: Rc::default(),
+            is_closed: false,
             begun: std::time::Instant::now(),
         }
     }
@@ -168,6 +171,15 @@ impl Peers {
         }
         self.changed.notify_one();
         lost
+    }
+
+    /// Hangs up on everybody, for good.
+    pub fn close(&mut self) {
+        self.is_closed = true;
+        for link in self.links.values_mut() {
+            link.outbox.clear();
+            link.connection.take().inspect(Connection::wake);
+        }
     }
 
     /// Whether a node is a peer.
@@ -359,7 +371,7 @@ impl Peers {
     /// A new connection becomes the current one. Returns its number, and whether it replaced another; nothing for
     /// somebody who is no peer any more.
     fn attach(&mut self, peer: NodeId, stream: Stream) -> Option<(u64, bool)> {
-        let link = self.links.get_mut(&peer)?;
+        let link = self.links.get_mut(&peer).filter(|_| !self.is_closed)?;
         self.numbers += 1;
         self.counters.connected += 1;
         link.outbox.clear();

@@ -18,7 +18,7 @@ pub enum PeerState {
     Up,
     /// It is connected, and says nothing.
     Silent,
-    /// It speaks, and has no place: it lost its data. See [`crate::cluster::Cluster::replacing`].
+    /// It speaks, and has no place: it lost its data. See [`crate::cluster::Cluster::admitting`].
     Blank,
     /// There is no connection.
     #[default]

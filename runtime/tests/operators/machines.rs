@@ -71,29 +71,27 @@ impl Machines {
 
     /// Starts a node that knows one member's peer address and nothing else; returns its place.
     pub(crate) fn join(&mut self, name: &str, seed: &str) -> usize {
+        let folder = format!("{name}.{}", self.processes.len());
+        let (id, data) = (format!("node.id={name}"), format!("node.data_dir={folder}"));
+        self.start_elsewhere(&folder, &["--join", seed, "--set", "cluster.name=quorate", "--set", &id, "--set", &data])
+    }
+
+    /// Starts a node on ports of its own, with a log of that name; returns its place.
+    pub(crate) fn start_elsewhere(&mut self, log: &str, arguments: &[&str]) -> usize {
         let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
         drop(listeners);
-        let at = self.processes.len();
-        let folder = self.folder.path().join(format!("{name}.{at}"));
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["serve", "--join", seed]);
-        for set in [
-            "cluster.name=quorate".to_owned(),
-            format!("node.id={name}"),
-            format!("node.data_dir={}", folder.display()),
-            format!("listen.client={}", free[0]),
-            format!("listen.peer={}", free[1]),
-            format!("listen.admin={}", free[2]),
-        ] {
-            command.args(["--set", &set]);
+        command.arg("serve").args(arguments);
+        for (port, address) in ["client", "peer", "admin"].into_iter().zip(&free) {
+            command.args(["--set", &format!("listen.{port}={address}")]);
         }
-        let log = File::create(self.folder.path().join(format!("{name}.{at}.log"))).unwrap();
-        let process = command.current_dir(self.folder.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.processes.push(Some(process.spawn().unwrap()));
+        let log = File::create(self.folder.path().join(format!("{log}.log"))).unwrap();
+        command.current_dir(self.folder.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        self.processes.push(Some(command.spawn().unwrap()));
         self.clients.push(free[0].clone());
         self.admins.push(free[2].clone());
-        at
+        self.processes.len() - 1
     }
 
     /// `kill -9`.
@@ -169,4 +167,18 @@ pub(crate) fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate")).current_dir(folder).args(arguments).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code().unwrap(), text)
+}
+
+/// Waits until it is so.
+pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
+    let until = Instant::now() + PATIENCE;
+    while !is_so() {
+        assert!(Instant::now() < until, "in vain: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Copies a data directory to where nothing is yet.
+pub(crate) fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-R").arg(from).arg(to).status().unwrap().success());
 }

@@ -12,5 +12,6 @@ mod machines;
 mod members;
 mod page;
 mod recording;
+mod refused;
 mod sloppy;
 mod status;

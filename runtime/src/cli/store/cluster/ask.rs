@@ -2,7 +2,7 @@
 //!
 //! The first node that answers names the others; those are asked too, all at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -112,14 +112,26 @@ impl Admins {
         if reports.is_empty() {
             return Err(nobody(&silent, token.is_some()));
         }
-        let named = reports.values().flat_map(Report::admins).collect::<BTreeMap<_, _>>();
-        let others = named.into_iter().filter(|(name, address)| !reports.contains_key(name) && !address.is_empty());
-        let others: Vec<String> = others.map(|(_, address)| address).collect();
-        // Whoever does not tell now shows as such in the table.
-        for report in join_all(others.iter().map(|address| self.ask(address, token))).await.into_iter().flatten() {
-            reports.entry(report.text("seen_by").to_owned()).or_insert(report);
+        // Who is refused may be the twin of a sound member, or its last life, and need not know where that one answers.
+        let has_told = |reports: &BTreeMap<String, Report>, name: &str| {
+            reports.get(name).is_some_and(|report| !report.is_refused())
+        };
+        let mut asked: BTreeSet<String> = self.admin.iter().cloned().collect();
+        loop {
+            let named = reports.values().flat_map(Report::admins);
+            let open = named.filter(|(name, address)| !has_told(&reports, name) && !address.is_empty());
+            let others: Vec<String> =
+                open.map(|(_, address)| address).filter(|address| asked.insert(address.clone())).collect();
+            if others.is_empty() {
+                return Ok(reports.into_values().collect());
+            }
+            // Whoever does not tell now shows as such in the table.
+            for report in join_all(others.iter().map(|address| self.ask(address, token))).await.into_iter().flatten() {
+                if !has_told(&reports, report.text("seen_by")) {
+                    reports.insert(report.text("seen_by").to_owned(), report);
+                }
+            }
         }
-        Ok(reports.into_values().collect())
     }
 
     async fn ask(&self, address: &str, token: Option<&str>) -> Result<Report, Silence> {

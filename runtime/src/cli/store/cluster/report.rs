@@ -37,11 +37,20 @@ impl Report {
         self.members().iter().map(|member| (word(member, "name").to_owned(), word(member, "admin").to_owned()))
     }
 
+    /// Whether whoever reports will never count on the data that it has.
+    pub(super) fn is_refused(&self) -> bool {
+        self.own()["refused"] == true
+    }
+
+    /// What whoever reports says of itself.
+    fn own(&self) -> &Value {
+        self.members().iter().map(|member| &member["node"]).find(|node| node.is_object()).unwrap_or(&Value::Null)
+    }
+
     /// How much it knows: whoever counts knows more than who does not, then who sees more partitions work, then who has
     /// watched for longer.
     fn rank(&self) -> (bool, std::cmp::Reverse<u64>, u64) {
-        let own = self.members().iter().find(|member| member["node"].is_object());
-        let node = own.map_or(&Value::Null, |member| &member["node"]);
+        let node = self.own();
         let lost = self.value["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
         (node["state"] == "ready", std::cmp::Reverse(lost), number(node, "uptime_us"))
     }
@@ -57,21 +66,25 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         .filter(|member| member["node"].is_object())
         .map(|member| (word(member, "name"), &member["node"]))
         .collect();
-    let (mut has_trouble, mut harmed, mut starting) = (false, Vec::new(), Vec::new());
+    let (mut has_trouble, mut harmed, mut starting, mut blank) = (false, Vec::new(), Vec::new(), Vec::new());
     for member in merged.value["members"].as_array_mut().into_iter().flatten() {
         let node = nodes.get(word(member, "name")).copied().cloned().unwrap_or(Value::Null);
         let mut troubles = node["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str).peekable();
         has_trouble |= troubles.peek().is_some();
-        if troubles.any(|trouble| trouble.starts_with(TroubleKind::Damaged.label())) {
-            harmed.push(word(member, "name").to_owned());
-        }
-        // The others reach it before it counts.
-        if node["state"] == "starting" && member["state"] == "up" {
-            starting.push(word(member, "name").to_owned());
+        let is_harmed = troubles.any(|trouble| trouble.starts_with(TroubleKind::Damaged.label()));
+        let name = word(member, "name").to_owned();
+        match word(&node, "state") {
+            // It is not counted anyway.
+            _ if member["state"] != "up" => {}
+            // The others reach it before it counts, and before it has told them that it does not.
+            "starting" => starting.push(name),
+            "blank" if name != best.text("seen_by") => blank.push(name),
+            _ if is_harmed => harmed.push(name),
+            _ => {}
         }
         member["node"] = node;
     }
-    if (has_trouble || !starting.is_empty()) && merged.text("verdict") == "ok" {
+    if (has_trouble || !starting.is_empty() || !blank.is_empty()) && merged.text("verdict") == "ok" {
         merged.value["verdict"] = "degraded".into();
     }
     if !harmed.is_empty() {
@@ -80,6 +93,9 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
     if !starting.is_empty() {
         count_less(&mut merged.value, &starting, if starting.len() == 1 { "is starting" } else { "are starting" });
     }
+    if !blank.is_empty() {
+        count_less(&mut merged.value, &blank, if blank.len() == 1 { "stays out" } else { "stay out" });
+    }
     merged
 }
 
@@ -87,9 +103,9 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
 fn count_less(value: &mut Value, names: &[String], why: &str) {
     let tolerated = number(&value["partitions"], "failures_tolerated");
     let said = value["summary"].as_str().unwrap_or_default();
-    let before =
-        said.rsplit_once("; ").filter(|(_, last)| last.ends_with("may fail")).map_or(said, |(before, _)| before);
     let left = tolerated.checked_sub(names.len() as u64);
+    let holds = |clause: &&str| !clause.ends_with("may fail") && (left.is_some() || !clause.starts_with("every key"));
+    let before = said.split("; ").filter(holds).collect::<Vec<_>>().join("; ");
     let what = match left {
         None => "keys of which too few copies are left cannot be read or written at a quorum",
         Some(0) => "no other member may fail",
@@ -154,6 +170,8 @@ fn advice(member: &Value) -> Option<String> {
     let name = word(member, "name");
     match (word(member, "state"), member["node"].is_object()) {
         ("up", true) => None,
+        // It has hung up, and says why.
+        _ if member["node"]["refused"] == true => None,
         ("up", false) => Some(match word(member, "admin") {
             "" => format!("{name} is up; to see how it fares, name its admin port with --admin"),
             admin => format!("{name} is up, and its admin port {admin} does not answer"),
@@ -171,7 +189,8 @@ fn advice(member: &Value) -> Option<String> {
 /// What is not possible while most of those who vote on changes are away.
 fn undecided(members: &[Value]) -> Option<String> {
     let voters = || members.iter().filter(|member| member["votes"] == true);
-    let (there, away): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| word(voter, "state") == "up");
+    let is_there = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
+    let (there, away): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_there(voter));
     let names = |voters: &[&Value]| voters.iter().map(|voter| word(voter, "name")).collect::<Vec<_>>().join(", ");
     (2 * there.len() <= voters().count() && !away.is_empty()).then(|| {
         let (away, advice) = (names(&away), "if they are gone for good: quorate cluster recover");
@@ -204,6 +223,7 @@ fn row(member: &Value) -> Vec<String> {
     let lasted = member["for_us"].as_u64().map(|micros| lasted(Duration::from_micros(micros)));
     let state = match (word(member, "state"), word(node, "state"), lasted) {
         _ if member["leaving"] == true => "leaving".to_owned(),
+        _ if node["refused"] == true => "refused".to_owned(),
         ("up", "" | "ready", _) => "up".to_owned(),
         ("up", other, _) => other.to_owned(),
         (state, _, Some(lasted)) => format!("{state} {lasted}"),
@@ -327,6 +347,17 @@ mod tests {
             assert!(said.starts_with("all 3 members are up; n1 cannot read") && said.ends_with(end), "{said}");
             assert_eq!(merged.text("verdict"), verdict);
         }
+    }
+
+    #[test]
+    fn who_stays_out_is_one_less_although_the_others_reach_it() {
+        let mut reports = vec![report("n1", "n2", 0, 5), report("n3", "n2", 0, 5)];
+        reports[0].value["summary"] = "n2 down; every key can be read and written; no other member may fail".into();
+        reports[1].value["members"][2]["node"]["state"] = "blank".into();
+        let merged = merge(reports);
+        let expected =
+            "n2 down; n3 stays out: keys of which too few copies are left cannot be read or written at a quorum";
+        assert_eq!((merged.text("verdict"), merged.text("summary")), ("fail", expected));
     }
 
     #[test]
