@@ -39,7 +39,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tracing::{error, info, warn};
 
 use crate::cluster::Cluster;
-use crate::config::Settings;
+use crate::config::{EngineSettings, Settings};
 use crate::disk::DirectoryError;
 use crate::driver::{Host, accept_clients, why_blank};
 use crate::metrics::Metrics;
@@ -211,7 +211,7 @@ async fn serve_here<T>(
         tokio::select! {
             biased;
             reason = &mut stop => return Ok(reason),
-            joined = join::join(settings) => joined,
+            joined = join::join(settings, &clients) => joined,
         }
     };
     let recovered = tokio::select! {
@@ -233,6 +233,9 @@ async fn serve_here<T>(
     record(&host, &settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     let meeting = spawn_local(meet_peers(Rc::clone(&host), Rc::clone(&cluster), callers, timeouts.connect.to_std()));
+    if !settings.seeds.is_empty() && matches!(settings.engine, EngineSettings::Lsm(_)) {
+        spawn_local(join::remember(settings.data_dir().to_owned(), settings.name.clone(), cluster.watch()));
+    }
     host.set_clients_max(clients_max(limits.max_clients));
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     let accepting = spawn_local(accept_clients(Rc::clone(&host), clients));

@@ -125,7 +125,7 @@ sections! {
         /// lost its disk must not be founded again.
         bootstrap: bool = false;
         /// Peer addresses of some members, separated by commas: where a node that has no [[member]] asks who is in the cluster,
-        /// at each start. One that answers is enough.
+        /// until it is a member itself. One that answers is enough.
         seeds: String = String::new();
         /// A member that has lost its disk, and runs again on an empty one, gets its place back by itself once what it was could not be
         /// reached for so long; the same on all members. 0s means never: then its operator says so, `quorate cluster replace`. At most

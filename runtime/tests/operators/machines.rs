@@ -1,5 +1,6 @@
 //! A cluster as an operator has it: files of `quorate config new`, processes of `quorate serve`, no help from inside.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,6 +14,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Machines {
     pub(crate) folder: tempfile::TempDir,
     processes: Vec<Option<Child>>,
+    /// How those were started that have no file of their own, by place.
+    commands: BTreeMap<usize, Command>,
     /// Admin ports, by place.
     pub(crate) admins: Vec<String>,
     /// Client ports, by place.
@@ -48,7 +51,7 @@ impl Machines {
         }
         let port = |at: usize| (0..names.len()).map(|member| free[3 * member + at].clone()).collect();
         let processes = names.iter().map(|_| None).collect();
-        let mut machines = Self { folder, processes, admins: port(2), clients: port(0) };
+        let mut machines = Self { folder, processes, commands: BTreeMap::new(), admins: port(2), clients: port(0) };
         for (at, name) in names.iter().enumerate() {
             machines.serve(at, name);
         }
@@ -88,10 +91,17 @@ impl Machines {
         }
         let log = File::create(self.folder.path().join(format!("{log}.log"))).unwrap();
         command.current_dir(self.folder.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let at = self.processes.len();
         self.processes.push(Some(command.spawn().unwrap()));
+        self.commands.insert(at, command);
         self.clients.push(free[0].clone());
         self.admins.push(free[2].clone());
-        self.processes.len() - 1
+        at
+    }
+
+    /// Starts such a node as it was started before.
+    pub(crate) fn start_again(&mut self, at: usize) {
+        self.processes[at] = Some(self.commands.get_mut(&at).unwrap().spawn().unwrap());
     }
 
     /// `kill -9`.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::machines::{Machines, PATIENCE, quorate};
+use crate::machines::{Machines, PATIENCE, quorate, until};
 
 fn members(machines: &Machines, at: usize) -> Vec<Value> {
     let report: Value = serde_json::from_str(&machines.ask(at, "/v1/status")).unwrap();
@@ -149,9 +149,30 @@ fn a_member_that_has_lost_its_disk_needs_no_operator_where_that_is_allowed() {
 fn seven_members_vote_where_the_configuration_says_so() {
     let file = |file: String| file.replace("partitions = 256", "partitions = 16\nvoters = 7");
     let machines = Machines::start_with(&["n1", "n2", "n3", "n4", "n5", "n6", "n7"], file);
-    let until = Instant::now() + PATIENCE;
-    while !members(&machines, 0).iter().all(|member| member["votes"] == true) {
-        assert!(Instant::now() < until, "two more join the five of the founding");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until("two more join the five of the founding", || {
+        members(&machines, 0).iter().all(|member| member["votes"] == true)
+    });
+}
+
+#[test]
+fn a_member_that_has_joined_starts_again_without_its_seed() {
+    let few = |file: String| file.replace("partitions = 256", "partitions = 16");
+    let mut machines = Machines::start_with(&["n1", "n2", "n3"], few);
+    let folder = machines.folder.path().to_owned();
+    assert_eq!(quorate(&folder, &["put", "lin:k", "v", "--addr", &machines.clients[0]]).0, 0);
+    let seed = members(&machines, 0)[0]["peer"].as_str().unwrap().to_owned();
+    let fourth = machines.join("n4", &seed);
+    machines.wait_for_status("n4 asks", |_, said| said.contains("quorate cluster add n4"));
+    let (code, said) = quorate(&folder, &["cluster", "add", "n4", "--admin", &machines.admins[0]]);
+    assert_eq!(code, 0, "{said}");
+    until("n4 has its share", || partitions(&machines, 0, "n4") == 12 && machines.status().1.starts_with("OK"));
+    machines.kill(0);
+    machines.kill(fourth);
+    machines.start_again(fourth);
+    let get = |by: &str| quorate(&folder, &["get", "lin:k", "--addr", by]);
+    until("n4 serves", || get(&machines.clients[fourth]) == (0, "v".to_owned()));
+
+    // Who has never heard of the cluster has to wait, and says so.
+    let fifth = machines.join("n5", &seed);
+    until("n5 answers", || get(&machines.clients[fifth]).1.contains("waits for one of cluster.seeds"));
 }
