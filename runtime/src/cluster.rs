@@ -20,7 +20,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 /// One member as clients are told of it.
@@ -359,6 +359,8 @@ pub struct Cluster {
     asking: RefCell<BTreeMap<NodeId, Asking>>,
     /// What this node may do.
     standing: watch::Sender<Standing>,
+    /// Its operator wants it to begin a new life.
+    rejoins: Notify,
     partitions: Cell<PartitionHealth>,
     figures: Cell<Figures>,
     /// The view as threads beside the node's see it.
@@ -379,6 +381,7 @@ impl Cluster {
             awaited: RefCell::default(),
             asking: RefCell::default(),
             standing: watch::Sender::new(Standing::Starting),
+            rejoins: Notify::new(),
             partitions: Cell::default(),
             figures: Cell::default(),
             metrics,

@@ -85,6 +85,11 @@ pub enum DirectoryError {
 }
 
 impl DirectoryError {
+    /// Whether something that was acknowledged is gone from it.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::NewestMissing { .. })
+    }
+
     /// Whether it will work again once there is room on the disk, or a file to spare.
     pub fn is_for_want_of_room(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_passing(source))

@@ -9,9 +9,10 @@
 //!
 //! [`run`] is the whole process as `quorate serve` means it: logs, admin port, signals, [`serve`].
 //!
-//! What must not start does not: a data directory of another node or another founding record, a log that has lost
-//! acknowledged state, a directory that another process works in. Each is told with what, where, and what to do.
+//! What must not start does not: a data directory of another node or another founding record, a directory that another
+//! process works in, a log that has lost what nobody else holds. Each is told with what, where, and what to do.
 
+mod aside;
 mod join;
 mod logging;
 mod process;
@@ -30,18 +31,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::effect::BlankReason;
 use quorate_core::id::NodeId;
 use quorate_core::wire::Names;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tracing::{error, info, warn};
 
 use crate::cluster::Cluster;
 use crate::config::{EngineSettings, Settings};
 use crate::disk::DirectoryError;
-use crate::driver::{Host, accept_clients, why_blank};
+use crate::driver::{Host, accept_clients};
 use crate::metrics::Metrics;
 use crate::peer::{PeerHost, Peers, call, listen};
 use crate::storage::{Failure, StartError};
@@ -64,10 +64,17 @@ pub struct Serving {
     pub replayed: u64,
     /// The keyspaces, as a person reads them.
     pub keyspaces: String,
-    /// Why the node stays out from the start, if it does.
-    pub blank: Option<String>,
     /// The driver.
     pub host: Rc<Host>,
+}
+
+/// Why a server has ended in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stopped<T> {
+    /// Whoever runs it has asked for that.
+    Asked(T),
+    /// Its operator has given up its data. It is to be started again at once: then it begins a new life, and asks for its place.
+    ToRejoin,
 }
 
 /// Why a server did not start, or had to stop. Nothing unacknowledged was promised to anybody.
@@ -97,8 +104,8 @@ pub enum ServeError {
     },
     /// Acknowledged state is gone.
     #[error("acknowledged state is lost: {what} of the log in {} cannot be read any more. This node must not serve, \
-             since it would deny writes that it acknowledged; its peers hold them. Restore the directory if there is a \
-             newer copy of the disk, or leave this member down", log.display())]
+             since it would deny writes that it acknowledged; put back what is missing, if there is a \
+             copy of it", log.display())]
     Lost {
         /// Which records.
         what: String,
@@ -147,6 +154,21 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    /// Whether the data directory has lost something that it had acknowledged.
+    fn is_damage(&self) -> bool {
+        match self {
+            Self::Lost { .. } => true,
+            Self::Store { source, .. } => source.is_damage(),
+            Self::Directory(error) => error.is_damage(),
+            Self::Bind { .. }
+            | Self::OtherNode { .. }
+            | Self::OtherFounding { .. }
+            | Self::OtherEngine { .. }
+            | Self::Storage(_)
+            | Self::System { .. } => false,
+        }
+    }
+
     /// Whether it will work again once there is room on the disk, or a file to spare.
     fn is_for_want_of_room(&self) -> bool {
         match self {
@@ -171,7 +193,8 @@ impl ServeError {
     }
 }
 
-/// Serves until `stop` resolves, then drains and ends in order. `started` is called once when clients are served.
+/// Serves until `stop` resolves or the node is told to rejoin, then drains and ends in order. `started` is called once
+/// when clients are served.
 ///
 /// # Errors
 /// [`ServeError`].
@@ -180,7 +203,7 @@ pub fn serve<T>(
     metrics: Arc<Metrics>,
     started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
-) -> Result<T, ServeError> {
+) -> Result<Stopped<T>, ServeError> {
     let system = |what| move |source| ServeError::System { what, source };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -195,7 +218,7 @@ async fn serve_here<T>(
     metrics: Arc<Metrics>,
     started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
-) -> Result<T, ServeError> {
+) -> Result<Stopped<T>, ServeError> {
     let begun = Instant::now();
     let clients = bind("clients", &settings.sections.listen.client).await?;
     let callers = bind("peers", &settings.sections.listen.peer).await?;
@@ -205,23 +228,16 @@ async fn serve_here<T>(
     let (client, peer) = (address(&clients)?, address(&callers)?);
     let wakeup = Arc::new(Notify::new());
     let mut stop = pin!(stop);
-    let settings = if settings.seeds.is_empty() {
-        settings
-    } else {
-        tokio::select! {
-            biased;
-            reason = &mut stop => return Ok(reason),
-            joined = join::join(settings, &clients) => joined,
-        }
+    let start = async {
+        let settings = if settings.seeds.is_empty() { settings } else { join::join(settings, &clients).await };
+        recover_with_room(&settings, &wakeup, &metrics.troubles).await.map(|recovered| (settings, recovered))
     };
-    let recovered = tokio::select! {
+    let (settings, Recovered { node, engine, replayed, founding }) = tokio::select! {
         biased;
-        reason = &mut stop => return Ok(reason),
-        recovered = recover_with_room(&settings, &wakeup, &metrics.troubles) => recovered?,
+        reason = &mut stop => return Ok(Stopped::Asked(reason)),
+        started = start => started?,
     };
-    let Recovered { node, engine, replayed, founding } = recovered;
     let settings = Settings { founding, ..settings };
-    let blank = node.sender().is_none().then(|| why_blank(BlankReason::NoIdentity));
     let (limits, timeouts) = (&settings.sections.limits, &settings.sections.timeouts);
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
@@ -239,30 +255,37 @@ async fn serve_here<T>(
     host.set_clients_max(clients_max(limits.max_clients));
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     let accepting = spawn_local(accept_clients(Rc::clone(&host), clients));
-    started(&Serving { client, peer, took: begun.elapsed(), replayed, keyspaces, blank, host: Rc::clone(&host) });
+    started(&Serving { client, peer, took: begun.elapsed(), replayed, keyspaces, host: Rc::clone(&host) });
     let driver = Rc::clone(&host);
     let mut driving = spawn_local(async move { driver.run().await });
     let stopped = tokio::select! {
         biased;
-        driven = &mut driving => Err(ServeError::Storage(failure_of(driven))),
-        reason = &mut stop => Ok(reason),
-    }?;
-    accepting.abort();
-    info!(ev = "node.stop", "stopping: no new requests are taken");
-    tokio::select! {
-        biased;
         driven = &mut driving => return Err(ServeError::Storage(failure_of(driven))),
-        () = host.drain() => {}
-        () = tokio::time::sleep(timeouts.drain.to_std()) => {
-            warn!(ev = "node.stop", clients = host.figures().clients, "some clients were not answered in time");
-        }
-    }
+        reason = &mut stop => Stopped::Asked(reason),
+        () = cluster.until_told_to_rejoin() => aside::order(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
+    };
+    accepting.abort();
+    drain(&host, &mut driving, timeouts.drain.to_std()).await?;
     meeting.abort();
     driving.abort();
     if let Err(failure) = host.flush_storage() {
         error!(ev = "disk.error", "{failure}; the next start replays the log");
     }
     Ok(stopped)
+}
+
+/// Answers what was asked, for so long at most.
+async fn drain(host: &Host, driving: &mut JoinHandle<Result<(), Failure>>, within: Duration) -> Result<(), ServeError> {
+    info!(ev = "node.stop", "stopping: no new requests are taken");
+    tokio::select! {
+        biased;
+        driven = driving => return Err(ServeError::Storage(failure_of(driven))),
+        () = host.drain() => {}
+        () = tokio::time::sleep(within) => {
+            warn!(ev = "node.stop", clients = host.figures().clients, "some clients were not answered in time");
+        }
+    }
+    Ok(())
 }
 
 /// Calls peers and answers their calls, until this node is refused. Then it has nothing to say to anybody, and must not look as if

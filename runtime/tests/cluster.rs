@@ -197,8 +197,9 @@ fn a_data_directory_in_use_or_of_another_node_is_refused_by_name() {
     assert!(message.contains("would begin anew without it"), "{message}");
     cluster.engine = "lsm";
     std::fs::remove_dir_all(cluster.directory(1).join("log")).unwrap();
-    let message = cluster.run_beside(1, 1);
-    assert!(message.contains("acknowledged state is lost"), "{message}");
+    cluster.restart(1);
+    cluster.wait_for_log(1, "acknowledged state is lost");
+    assert!(cluster.client(1).ask(&["GET", "k"]).is_error(), "it is shut out");
 }
 
 #[test]

@@ -34,7 +34,6 @@ mod stalls;
 mod traffic;
 
 pub use accept::{accept_clients, accept_inside};
-pub(crate) use notices::why_blank;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -48,7 +48,7 @@ impl Told {
                 cluster.set_figures(Figures { is_ready: true, ..cluster.figures() });
             }
             Notice::Identity(IdentityNotice::Blank(reason)) => {
-                let why = why_blank(reason);
+                let why = why_blank(reason, &cluster.view());
                 error!(ev = "node.blank", "this node stays out: {why}");
                 self.state(NodeState::Blank, cluster);
                 cluster.metrics.set_why_blank(why);
@@ -296,29 +296,38 @@ fn configured(notice: &ConfigurationNotice) {
 }
 
 /// Why a node counts for nothing, and what an operator can do.
-pub(crate) fn why_blank(reason: BlankReason) -> String {
+fn why_blank(reason: BlankReason, view: &ClusterView) -> String {
+    use quorate_core::message::IdentityRefusal as Refusal;
+    let name = &view.members()[view.me()].name;
+    let way_back = format!(
+        "Start it on its newest data directory if there is a better one. Else let it set this one aside and be brought what the \
+         others hold: quorate cluster replace {name}"
+    );
     match reason {
-        BlankReason::NoIdentity => "its disk has lost what it had acknowledged".to_owned(),
+        BlankReason::NoIdentity => format!("its disk has lost what it had acknowledged. {way_back}"),
         BlankReason::Removed => "it was removed from the cluster, and others keep what it kept; stop it".to_owned(),
         BlankReason::Refused { by, reason } => {
-            use quorate_core::message::IdentityRefusal as Refusal;
             let why = match reason {
                 Refusal::OtherIncarnation { .. } => {
-                    "it knows this member as another life: this one was founded anew after its data was lost. Restore \
-                     the old data directory; or start it on an empty one without cluster.bootstrap, and give it its place \
-                     again: quorate cluster replace NAME"
+                    "it knows this member as another life: this one was replaced, or founded anew after its data was lost"
                 }
                 Refusal::SeenTwice => {
-                    "two processes claim this identity: the data directory was copied, or an old copy was restored. \
-                     Stop one of them"
+                    "two processes claim this identity: the data directory was copied, or an old copy was restored"
                 }
                 Refusal::StateLost { .. } => {
-                    "this node recovered less than it had acknowledged: its disk lost state, or an old copy was \
-                     restored. Restore the newest data directory, or leave this member down"
+                    "this node recovered less than it had acknowledged: its disk lost state, or an old copy was restored"
                 }
-                Refusal::OtherFounding => "members or keyspaces differ from this node's: check both configurations",
+                Refusal::OtherFounding => {
+                    let by = view.name_of(by);
+                    return format!(
+                        "{by} refuses it: members or keyspaces differ from this node's: check both configurations"
+                    );
+                }
             };
-            format!("{by} refuses it: {why}")
+            format!(
+                "{} refuses it: {why}. If another process runs as {name}, stop this one. {way_back}",
+                view.name_of(by)
+            )
         }
     }
 }

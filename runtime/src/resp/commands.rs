@@ -249,6 +249,14 @@ pub(super) static COMMANDS: &[Command] = &[
         "Goes on after more was lost than any promise covers: ALONE|COPIES. `quorate cluster recover` does both, in their order.",
     ),
     row(
+        "q.rejoin",
+        2,
+        Answer(server::rejoin),
+        NO_KEY,
+        "quorate",
+        "Has this node, which is called so and is refused, set its data aside and ask for its place: `quorate cluster replace` does.",
+    ),
+    row(
         "q.remove",
         -2,
         Answer(server::remove),

@@ -114,10 +114,19 @@ pub(super) fn admit(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
     let change = cluster.admitting(&name).ok_or_else(|| {
         let name = name.escape_debug();
         format!(
-            "nobody called '{name}' asks for a place: start it on an empty data directory, without cluster.bootstrap"
+            "nobody called '{name}' asks for a place: start it, without cluster.bootstrap. If it runs and says that it stays \
+             out, add its admin port to --admin"
         )
     });
     propose(exchange, &cluster, change);
+}
+
+/// `Q.REJOIN`.
+pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match exchange.endpoint.cluster.rejoin(&String::from_utf8_lossy(request.arg(1))) {
+        Ok(()) => exchange.reply(|writer| writer.ok()),
+        Err(why) => exchange.error(format_args!("ERR {why}")),
+    }
 }
 
 /// `Q.REMOVE`.

@@ -13,23 +13,23 @@ use tokio::task::spawn_local;
 use tracing::{error, info, warn};
 
 use super::signals::{self, Asked, Ended};
-use super::{ServeError, Serving, logging, reload, serve};
+use super::{ServeError, Serving, Stopped, logging, reload, serve};
 use crate::admin::{self, Data, Status};
 use crate::config::{Problems, Settings};
 use crate::driver::{Pulse, accept_inside};
 use crate::metrics::Metrics;
 use crate::side_channel::{READER_PATIENCE, stderr};
 
-/// Runs a node as a process of its own, until a signal ends it: logs to stderr, one line on stdout when clients are
-/// served, the admin port on a thread of its own, and an abort at the first panic. `load` reads the configuration again
-/// when SIGHUP asks for it.
+/// Runs a node as a process of its own, until a signal ends it or it is to rejoin: logs to stderr, one line on stdout
+/// when clients are served, the admin port on a thread of its own, and an abort at the first panic. `load` reads the
+/// configuration again when SIGHUP asks for it.
 ///
 /// # Errors
 /// [`ServeError`]; its [`ServeError::exit_code`] is the process's.
 pub fn run(
     config: Settings,
     load: impl Fn() -> Result<Settings, Problems> + Send + 'static,
-) -> Result<Ended, ServeError> {
+) -> Result<Stopped<Ended>, ServeError> {
     logging::start(&config.sections.log);
     logging::abort_on_panic();
     for warning in &config.warnings {
@@ -87,7 +87,7 @@ fn build_commit() -> &'static str {
 }
 
 fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAddr>) {
-    let Serving { client, peer, took, replayed, keyspaces, blank, .. } = serving;
+    let Serving { client, peer, took, replayed, keyspaces, .. } = serving;
     let took = took.as_millis();
     let admin = admin.map(|address| format!(", admin http://{address}")).unwrap_or_default();
     // The one line on stdout, for people and for whoever started this process. It is no matter of the node's whether
@@ -97,9 +97,6 @@ fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAd
     let say = move || drop(writeln!(std::io::stdout(), "{line}"));
     drop(std::thread::Builder::new().name("announce".to_owned()).spawn(say));
     info!(ev = "node.start", name, cluster, %client, %peer, replayed, keyspaces, "serving");
-    if let Some(why) = blank {
-        error!(ev = "node.blank", "this node stays out: {why}");
-    }
 }
 
 /// The admin port on a thread of its own, so that it answers also when the driver hangs.

@@ -12,11 +12,11 @@ use quorate_core::wal::Lost;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::ServeError;
+use super::{ServeError, aside};
 use crate::config::{EngineSettings, Settings};
 use crate::disk::{Claim, FileDisk};
 use crate::storage::{DiskStore, Engine, MemoryStore, Wake};
-use crate::trouble::Troubles;
+use crate::trouble::{TroubleKind, Troubles};
 
 /// A node as its disk left it.
 pub(super) struct Recovered {
@@ -27,11 +27,31 @@ pub(super) struct Recovered {
     pub(super) founding: Founding,
 }
 
-/// Opens what the data directory holds, and decides how the node begins: founded, recovered, or blank.
+/// The node that a data directory makes. Where that has lost acknowledged state and others hold it, the node runs shut
+/// out: it touches nothing and answers for nothing, but it can say so, and be told to begin a new life.
 pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
+    if let Some(aside) = aside::carry_out(settings.data_dir())? {
+        warn!(
+            ev = "node.rejoin",
+            "the data of this node's last life is in {}; delete it when it is not wanted any more",
+            aside.display()
+        );
+    }
+    match open(settings, wakeup, troubles) {
+        Err(error) if error.is_damage() && settings.members.len() > 1 => {
+            troubles.begin(TroubleKind::Damaged, settings.data_dir(), None, error.to_string());
+            let engine = Engine::Memory(MemoryStore::default());
+            Ok(Recovered { node: Node::shut_out(), engine, replayed: 0, founding: settings.founding.clone() })
+        }
+        opened => opened,
+    }
+}
+
+/// Opens what the data directory holds, and decides how the node begins: founded, recovered, or blank.
+fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
     let Settings { me, founding, node: config, .. } = settings;
-    let bootstrap = settings.sections.cluster.bootstrap;
+    let bootstrap = settings.sections.cluster.bootstrap && !aside::has_earlier_life(settings.data_dir());
     let found = || Node::found(*me, founding.clone(), config.clone(), seed);
     let blank = || Node::blank(*me, founding.clone(), config.clone(), seed);
     let options = match &settings.engine {

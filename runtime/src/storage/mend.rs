@@ -75,6 +75,18 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Whether the files are not what was written, so that no further start will do better.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Store(error) => {
+                matches!(error, OpenError::Log(wal::OpenError::Mixed { .. }) | OpenError::Tree(StoreError::Corrupt))
+            }
+            Self::Directory(error) => error.is_damage(),
+            Self::Tree { error: TreeOpenError::Fault(fault), .. } => fault.kind == FaultKind::Damaged,
+            Self::Tree { error: TreeOpenError::Format { .. }, .. } | Self::Thread(_) => false,
+        }
+    }
+
     /// Whether it will work again once there is room on the disk.
     pub fn is_for_want_of_room(&self) -> bool {
         match self {

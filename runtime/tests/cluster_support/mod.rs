@@ -527,7 +527,7 @@ pub(crate) fn serve_as_told() {
         term.recv().await;
     };
     let started = |serving: &quorate_runtime::server::Serving| {
-        println!("serving after {:?}, replayed {}, {:?}", serving.took, serving.replayed, serving.blank);
+        println!("serving after {:?}, replayed {}", serving.took, serving.replayed);
     };
     if let Err(error) = serve(settings, metrics, started, stop) {
         let error: ServeError = error;

@@ -268,7 +268,9 @@ fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_
             // Some of it is lost, or all: then it stays out, or refuses what it cannot read.
             let (log, folder) = (cluster.log(2), data.to_str().unwrap());
             assert!(log.contains(folder), "{harm}: it must say where:\n{log}");
-            assert!(!has_started || log.contains("this node's copy of all keys is lost"), "{harm}: of what?\n{log}");
+            let says_what =
+                ["this node's copy of all keys is lost", "this node stays out"].map(|what| log.contains(what));
+            assert!(!has_started || says_what.contains(&true), "{harm}: of what?\n{log}");
         }
         if has_started {
             cluster.kill(2);

@@ -1,6 +1,8 @@
-//! Members that run on data which must not count: nobody takes them for a copy.
+//! Members that run on data which must not count: nobody takes them for a copy, and their operator can bring them back.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 
 use crate::machines::{Machines, copy, quorate, until};
 
@@ -68,5 +70,55 @@ fn a_refused_twin_leaves_the_sound_member_alone() {
     until("it is refused by name", || fs::read_to_string(folder.join("twin.log")).unwrap().contains("refuses it"));
     wait_for_members_up(&machines, 3, 0);
     until("all is well, whoever is asked first", || by_twin(&["status"]).1.starts_with("OK"));
+    let (code, said) = by_twin(&["replace", "n1"]);
+    assert!(code == 0 && !said.contains("aside"), "the member is whole as it is: {said}");
+    assert!(!folder.join("twin/aside-1").exists() && !folder.join("n1.data/aside-1").exists());
     put(&machines, "beside the twin");
+}
+
+/// Replaces n3, asking that admin port; then n3 holds the key `later`, and has kept what it had.
+fn replace(machines: &Machines, admin: usize) {
+    let folder = machines.folder.path();
+    let said = machines.wait_for_status("it says what helps", |_, said| said.contains("quorate cluster replace n3"));
+    assert!(said.contains(" refused "), "{said}");
+    let (code, said) =
+        quorate(folder, &["cluster", "replace", "n3", "--within", "2m", "--admin", &machines.admins[admin]]);
+    assert!(code == 0 && said.contains("WHOLE  n3"), "{said}");
+    machines.wait_for_status("all are whole", |_, said| said.starts_with("OK"));
+    let get = ["get", "later", "--level", "all", "--addr", &machines.clients[2]];
+    until("n3 answers for it", || quorate(folder, &get) == (0, "v".to_owned()));
+    assert!(folder.join("n3.data/aside-1/tree").exists());
+    assert!(fs::read_to_string(folder.join("n3.log")).unwrap().contains("n3.data/aside-1"), "it says where");
+}
+
+#[test]
+fn an_old_copy_comes_back_under_a_new_life() {
+    // It is started with cluster.bootstrap, as ever, and is the only one whose admin port is named.
+    replace(&restored(), 2);
+}
+
+#[test]
+fn a_member_with_a_damaged_log_is_shut_out_until_it_is_replaced() {
+    let mut machines = three();
+    let data = machines.folder.path().join("n3.data");
+    put(&machines, "later");
+    until("it has noted how far its log has come", || data.join("tree.ledger").exists());
+    machines.kill(2);
+    fs::remove_dir_all(data.join("log")).unwrap();
+    machines.serve(2, "n3");
+    let said = machines.wait_for_status("n3 says why", |_, said| said.contains("acknowledged state is lost"));
+    assert!(!said.starts_with("OK"), "{said}");
+    wait_for_members_up(&machines, 0, 2);
+    replace(&machines, 0);
+}
+
+#[test]
+fn a_member_that_counts_keeps_its_data_whoever_asks() {
+    let machines = three();
+    for (name, answer) in [("n1", "-ERR nobody refuses n1"), ("n2", "-ERR this node is called 'n1'")] {
+        let mut client = TcpStream::connect(&machines.clients[0]).unwrap();
+        write!(client, "*2\r\n$8\r\nQ.REJOIN\r\n$2\r\n{name}\r\n").unwrap();
+        let said = BufReader::new(client).lines().next().unwrap().unwrap();
+        assert!(said.starts_with(answer), "{said}");
+    }
 }

@@ -1,13 +1,17 @@
 //! `quorate serve`: one node, in the foreground.
 
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use anyhow::Context;
 use clap::Args;
 use quorate_runtime::config::{Config, Problems};
-use quorate_runtime::server::{Ended as Stopped, run};
+use quorate_runtime::server::{Ended as Signal, Stopped, run};
 
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::itself;
 
 /// Run one node of the store
 #[derive(Args, Clone, Debug)]
@@ -62,8 +66,9 @@ impl Serve {
         }
         let again = self.clone();
         match run(settings, move || again.load()?.check()) {
-            Ok(Stopped::Interrupted) => Ok(Exit::Interrupted),
-            Ok(Stopped::Terminated) => Ok(Exit::Terminated),
+            Ok(Stopped::Asked(Signal::Interrupted)) => Ok(Exit::Interrupted),
+            Ok(Stopped::Asked(Signal::Terminated)) => Ok(Exit::Terminated),
+            Ok(Stopped::ToRejoin) => start_again().context("cannot start again; do that by hand").or_exit(Exit::Io),
             Err(error) => {
                 let exit = if error.exit_code() == Exit::Usage.code() { Exit::Usage } else { Exit::Io };
                 Err(Failure { exit, error: error.into() })
@@ -91,6 +96,13 @@ impl Serve {
         }
         Config::load(file, environment, &set)
     }
+}
+
+/// This process becomes what it was at its start, under the same number: whoever watches over it notices nothing, and no thread or
+/// open file of the last life is left. Returns only if that fails.
+fn start_again() -> std::io::Result<Exit> {
+    let mut arguments = std::env::args_os();
+    Err(Command::new(itself::path()?).arg0(arguments.next().unwrap_or_default()).args(arguments).exec())
 }
 
 /// From now on the end of the parent is a SIGKILL, which also ends a process that is stopped. Only Linux has that;

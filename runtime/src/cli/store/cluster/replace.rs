@@ -21,8 +21,9 @@ const ASKS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Give a member that lost its data its place again, and wait until its copies are whole
 ///
-/// Start the node first, on an empty data directory and without cluster.bootstrap: it then asks for its place. What it knew is
-/// lost with its disk, so the others must hold it: the cluster needs a majority of its voters, and every value another copy.
+/// Start the node first. On an empty data directory and without cluster.bootstrap it asks for its place by itself. One that is
+/// refused, for an old copy of its data or a damaged log, is told to move that to a folder aside-N of its data directory, and asks
+/// then. The others must hold what it knew: the cluster needs a majority of its voters, and every value another copy.
 /// The copies count again one by one, as each is whole. Ends with 0 when all are, and with 75 when some were not in time.
 /// Stopping this changes nothing once the member has its place: the nodes go on by themselves.
 #[derive(Args, Debug)]
@@ -92,7 +93,7 @@ impl Place {
     async fn give(&self, console: &Console) -> Result<(String, Exit), Failure> {
         let began = Instant::now();
         let mut report = self.orders.report().await?;
-        let mut told: Option<Instant> = None;
+        let (mut told, mut rejoins): (Option<Instant>, _) = (None, false);
         let copies = number(&report.value["partitions"], "all");
         let mut progress = console.progress(copies, "copies");
         let stage = loop {
@@ -103,20 +104,51 @@ impl Place {
             if stage == Stage::Whole || began.elapsed() >= self.within {
                 break stage;
             }
-            if stage == Stage::Out && told.is_none_or(|told| told.elapsed() >= AGAIN) {
+            let member = self.member(&report);
+            if member["node"]["refused"] == true && !rejoins {
+                rejoins = self.have_rejoin(console, &report, began).await?;
+            } else if stage == Stage::Out && told.is_none_or(|told| told.elapsed() >= AGAIN) {
+                let will_ask = rejoins || member["node"]["state"] == "starting" || began.elapsed() < ASKS_WITHIN;
                 match self.tell_all(&report).await {
                     Ok(()) => told = Some(Instant::now()),
-                    // A node that has just started may not have asked yet; one that was told of may have its place already.
-                    Err(_) if told.is_some() || began.elapsed() < ASKS_WITHIN => {}
+                    // One that was told of may have its place already.
+                    Err(_) if will_ask || told.is_some() => {}
                     Err(failure) => return Err(failure),
                 }
             }
             tokio::time::sleep(LOOK).await;
-            report = self.orders.report().await?;
+            match self.orders.report().await {
+                Ok(now) => report = now,
+                // The only one that was named may be the one that starts again.
+                Err(_) if rejoins => {}
+                Err(failure) => return Err(failure),
+            }
         };
         progress.end();
         let shown = self.shown(console, stage, began.elapsed());
         Ok((shown, if stage == Stage::Whole { Exit::Ok } else { Exit::Temporary }))
+    }
+
+    /// Has a refused member set its data aside, once the others have missed it; false until then.
+    async fn have_rejoin(&self, console: &Console, report: &Report, began: Instant) -> Result<bool, Failure> {
+        let (name, member) = (&self.name, self.member(report));
+        if member["state"] != "up" {
+            self.orders.tell(member, &[b"Q.REJOIN", name.as_bytes()]).await?;
+            console.note(format!(
+                "{name} was refused: it moves its data to a folder aside-N of its data directory, and begins anew"
+            ));
+            return Ok(true);
+        }
+        if began.elapsed() < ASKS_WITHIN {
+            return Ok(false);
+        }
+        let error = match report.text("seen_by") == name {
+            true => anyhow::anyhow!("no other member answers, so nobody could bring {name} anything: start them first"),
+            false => anyhow::anyhow!(
+                "{name} is refused, and the members reach another process of that name: stop one of the two"
+            ),
+        };
+        Err(Failure { exit: Exit::Temporary, error })
     }
 
     fn shown(&self, console: &Console, stage: Stage, took: Duration) -> String {
@@ -143,9 +175,13 @@ impl Place {
         }
     }
 
+    /// What a report says of it; nothing before it is a member.
+    fn member<'a>(&self, report: &'a Report) -> &'a Value {
+        report.members().iter().find(|member| word(member, "name") == self.name).unwrap_or(&Value::Null)
+    }
+
     fn stage(&self, report: &Report) -> Stage {
-        let member = report.members().iter().find(|member| word(member, "name") == self.name);
-        let node = member.map_or(&Value::Null, |member| &member["node"]);
+        let node = &self.member(report)["node"];
         match (word(node, "state"), number(node, "refilling")) {
             ("ready", 0) => Stage::Whole,
             ("ready", left) => Stage::Refilling(left),

@@ -298,6 +298,15 @@ impl Node {
         }
     }
 
+    /// Whether it runs, and says that it stays out since its disk has lost something.
+    pub(super) async fn is_shut_out(&self) -> bool {
+        // Asked all the time: one that is slow to answer is asked again.
+        let patience = Duration::from_millis(50);
+        let says_so = |body: &[u8]| String::from_utf8_lossy(body).contains("stays out: its disk has lost");
+        self.state == State::Up
+            && http::get(&self.admin, "/readyz", None, patience).await.is_ok_and(|answer| says_so(&answer.body))
+    }
+
     /// The end of the log of a process that has ended.
     async fn last_words(&mut self) -> String {
         if let Some(log) = &mut self.log {

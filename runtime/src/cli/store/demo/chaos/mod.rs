@@ -399,14 +399,18 @@ impl<'a> Chaos<'a> {
         Ok(())
     }
 
-    /// Sees to processes that have ended by themselves.
+    /// Sees to processes that stay out, or have ended by themselves.
     async fn look_after(&mut self) -> anyhow::Result<()> {
+        if !self.flips.is_empty() && self.cluster.nodes[self.harmed].is_shut_out().await {
+            self.cluster.nodes[self.harmed].kill().await?;
+            self.turn_bits_back()?;
+            self.mend(Undo::Start(self.harmed))?;
+        }
         for node in 0..self.cluster.nodes.len() {
             let Some((status, last_words)) = self.cluster.nodes[node].ended().await? else { continue };
             let is_refusal = status.code() == Some(i32::from(Exit::Io.code()));
             if node == self.harmed && is_refusal && !self.flips.is_empty() {
-                (self.said)(&format!("n{} does not serve damaged data; what was flipped is turned back", node + 1));
-                self.flips.drain(..).try_for_each(|flip| flip.turn_back())?;
+                self.turn_bits_back()?;
             } else if !last_words.contains("in use") {
                 self.done.findings.push(ended_by_itself(node, status, &last_words));
             }
@@ -414,6 +418,11 @@ impl<'a> Chaos<'a> {
             self.undo_in(pause, Undo::Start(node));
         }
         Ok(())
+    }
+
+    fn turn_bits_back(&mut self) -> std::io::Result<()> {
+        (self.said)(&format!("n{} does not serve damaged data; what was flipped is turned back", self.harmed + 1));
+        self.flips.drain(..).try_for_each(|flip| flip.turn_back())
     }
 
     /// Notes how long the node that has just started takes until it serves.
