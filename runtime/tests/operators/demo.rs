@@ -101,3 +101,14 @@ fn what_it_costs_to_lose_the_leader_and_another_node_is_measured() {
     let after = |kind: &str| costs[kind]["next_change_us"]["max"].as_u64().unwrap();
     assert!(after("leader") > 100_000 && after("kill") > 0, "{told}");
 }
+
+#[test]
+fn a_region_that_is_cut_off_serves_local_levels() {
+    let command = "demo --regions 3 --chaos --faults region --time 8s --rate 50 --yes --format json";
+    let ended = Command::new(env!("CARGO_BIN_EXE_quorate")).args(command.split(' ')).output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+    let told: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
+    let count = |what: &str| told["in_cut_off_regions"][what].as_u64().unwrap();
+    // Whoever needed another region would serve none. That it is all of them takes a machine on which no request times out.
+    assert!(told["chaos"]["region_cuts"].as_u64() > Some(0) && 2 * count("served") > count("asked"), "{told}");
+}

@@ -1,26 +1,38 @@
 //! Who is served behind a cut.
 //!
 //! In keys of siblings others stand in for homes that are away, so each node that reaches W nodes, itself included, has to
-//! serve them, whatever the rest does. What is counted here are requests that began later than a second after a cut, while
-//! nothing else was wrong: before that a node may still wait for those whom it has just lost.
+//! serve them, whatever the rest does. And a region that is cut off has to serve whoever asks for a local level. What is counted
+//! here are requests that began later than a second after a cut, while nothing else was wrong: before that a node may still wait
+//! for those whom it has just lost.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+
 use super::chaos::{AtWork, Kind};
 use super::cluster::Cluster;
 use super::relay::Flow;
+use crate::cli::units::grouped;
 
 /// So long after a cut every node knows whom it has lost.
 const NOTICED: Duration = Duration::from_secs(1);
 /// So long after any other fault a node may have its hands full.
 const CALM: Duration = Duration::from_secs(3);
 
+/// Which nodes have to serve behind a cut.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Promise {
+    /// Each that reaches as many nodes as make a write of siblings.
+    Sloppy { w: usize },
+    /// Those of a region that is cut off from all others.
+    Local,
+}
+
 /// See the module's page.
 #[derive(Debug)]
 pub(super) struct Behind {
-    /// As many nodes make a write of siblings.
-    w: usize,
+    promise: Promise,
     sight: RefCell<Sight>,
     counted: Cell<Served>,
 }
@@ -32,6 +44,17 @@ pub(super) struct Served {
     pub(super) answered: u64,
 }
 
+impl Served {
+    /// For the verdict's line; nothing where nobody asked.
+    pub(super) fn words(self, what: &str) -> Option<String> {
+        (self.asked > 0).then(|| format!("{} of {} {what} served", grouped(self.answered), grouped(self.asked)))
+    }
+
+    pub(super) fn object(self) -> Value {
+        json!({ "asked": self.asked, "served": self.answered })
+    }
+}
+
 #[derive(Debug)]
 struct Sight {
     /// The directions that are cut, and since when; none while everything is whole.
@@ -39,17 +62,17 @@ struct Sight {
     since: Instant,
     /// When something else was wrong last.
     harmed: Option<Instant>,
-    /// How many nodes each reaches.
-    reaches: Vec<usize>,
+    /// Whether each node has to serve.
+    must_serve: Vec<bool>,
 }
 
 /// A request that has to be served.
 pub(super) struct Begun(Instant);
 
 impl Behind {
-    pub(super) fn new(w: usize) -> Self {
-        let sight = Sight { cut: Vec::new(), since: Instant::now(), harmed: None, reaches: Vec::new() };
-        Self { w, sight: RefCell::new(sight), counted: Cell::default() }
+    pub(super) fn new(promise: Promise) -> Self {
+        let sight = Sight { cut: Vec::new(), since: Instant::now(), harmed: None, must_serve: Vec::new() };
+        Self { promise, sight: RefCell::new(sight), counted: Cell::default() }
     }
 
     /// Looks at what is wrong now.
@@ -60,8 +83,11 @@ impl Behind {
             sight.harmed = Some(now);
         }
         if sight.cut != cut {
-            let reaches = (0..cluster.nodes.len()).map(|node| cluster.reaches(node)).collect();
-            *sight = Sight { cut, since: now, harmed: sight.harmed, reaches };
+            let must_serve = (0..cluster.nodes.len()).map(|node| match self.promise {
+                Promise::Sloppy { w } => cluster.reaches(node) >= w,
+                Promise::Local => cluster.is_region_cut_off(node),
+            });
+            *sight = Sight { cut, since: now, harmed: sight.harmed, must_serve: must_serve.collect() };
         }
     }
 
@@ -69,7 +95,7 @@ impl Behind {
     pub(super) fn begin(&self, via: usize) -> Option<Begun> {
         let (now, sight) = (Instant::now(), self.sight.borrow());
         let is_calm = sight.harmed.is_none_or(|harmed| now > harmed + CALM);
-        let must = !sight.cut.is_empty() && now > sight.since + NOTICED && is_calm && sight.reaches[via] >= self.w;
+        let must = !sight.cut.is_empty() && now > sight.since + NOTICED && is_calm && sight.must_serve[via];
         must.then_some(Begun(now))
     }
 

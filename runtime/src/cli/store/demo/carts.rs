@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::behind::{Behind, Served};
+use super::behind::{Behind, Promise, Served};
 use quorate_runtime::caller::{Answer, Answered, Asked, Connection, Verb, ask};
 
 const CARTS: u32 = 4;
@@ -74,7 +74,7 @@ impl Carts {
     /// Sends the shoppers off; so many nodes make a write.
     pub(super) fn open(addresses: Vec<String>, w: usize, seed: u64) -> Rc<Self> {
         let (wanted, stopped, running) = Default::default();
-        let carts = Rc::new(Carts { addresses, behind: Behind::new(w), wanted, stopped, running });
+        let carts = Rc::new(Carts { addresses, behind: Behind::new(Promise::Sloppy { w }), wanted, stopped, running });
         for number in 0..SHOPPERS {
             let shopper = Shopper::new(Rc::clone(&carts), number, seed);
             carts.running.borrow_mut().push(spawn_local(shopper.run()));

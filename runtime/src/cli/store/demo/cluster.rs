@@ -65,6 +65,8 @@ pub(super) struct Node {
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
+    /// The nodes of each region.
+    pub(super) regions: Vec<Vec<usize>>,
 }
 
 /// The ports of one node.
@@ -101,7 +103,8 @@ impl Cluster {
                 clock: layout.clock.clone(),
             });
         }
-        Ok(Cluster { nodes, links })
+        let regions = (0..layout.regions).map(|first| (first..layout.nodes).step_by(layout.regions).collect());
+        Ok(Cluster { nodes, links, regions: regions.collect() })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -134,11 +137,22 @@ impl Cluster {
 
     /// How many nodes run and hear a node as it hears them, itself included.
     pub(super) fn reaches(&self, node: usize) -> usize {
+        self.linked(node).into_iter().filter(|&other| self.nodes[other].state == State::Up).count()
+    }
+
+    /// Whether the nodes of this one's region have links to each other, and to nobody else.
+    pub(super) fn is_region_cut_off(&self, node: usize) -> bool {
+        let region = self.regions.iter().find(|region| region.contains(&node)).expect("every node is in a region");
+        region.iter().all(|&inside| self.linked(inside) == *region)
+    }
+
+    /// The nodes to which a node has a link that is open both ways, itself included.
+    fn linked(&self, node: usize) -> Vec<usize> {
         let closed = self.links.closed();
         let is_cut = |other: usize| {
             closed.iter().any(|&(from, to, _)| (from, to) == (node, other) || (from, to) == (other, node))
         };
-        (0..self.nodes.len()).filter(|&other| self.nodes[other].state == State::Up && !is_cut(other)).count()
+        (0..self.nodes.len()).filter(|&other| !is_cut(other)).collect()
     }
 
     /// Whether every node says so now.

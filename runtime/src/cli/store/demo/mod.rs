@@ -11,6 +11,7 @@ mod chaos;
 mod cluster;
 mod judge;
 mod load;
+mod locals;
 mod log;
 mod prompt;
 mod relay;
@@ -31,13 +32,14 @@ use super::record::Recorder;
 use crate::cli::console::{self, Console, Format, ResultFile, print_line, tell};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::units::{self, grouped, show};
-use behind::Served;
+use behind::{Behind, Served};
 use broom::Broom;
 use carts::{Carts, Counted};
 use chaos::{Chaos, Kind, Kinds, Until, clock_library};
 use cluster::{Cluster, Layout};
 use judge::{Judgement, Plain};
 use load::{Client, Load};
+use locals::Locals;
 use quorate_runtime::caller::{Answer, Verb};
 use relay::Flow;
 use talk::converse;
@@ -66,9 +68,9 @@ pub(crate) struct Demo {
     /// Chaos lasts until so many kills instead; or until so many faults of each kind, where they come one at a time
     #[arg(long, requires = "chaos", value_name = "N")]
     kills: Option<u32>,
-    /// Kinds of faults: kill, pause, cut, log, full, flip, clock; or all of these that this machine can have. Or leader,
-    /// leader-pause, leader-cut, which strike whoever leads the configuration log: these, and kill, pause and cut beside them,
-    /// come one at a time, and what each costs is measured
+    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (one of several is cut off); or all of these
+    /// that can be had here. Or leader, leader-pause, leader-cut, which strike whoever leads the configuration log:
+    /// these, and kill, pause and cut beside them, come one at a time, and what each costs is measured
     #[arg(long, default_value = "all", value_name = "LIST")]
     faults: Kinds,
     /// What chaos and load are drawn from; printed, random by default
@@ -191,26 +193,8 @@ impl Demo {
         seed: u64,
         mut stop: Stop,
     ) -> Result<(Option<Outcome>, Exit), Failure> {
-        let nodes = usize::from(self.nodes);
-        let regions = usize::from(self.regions);
-        if !(1..=nodes).contains(&regions) {
-            return Err(Failure::usage(format!("{nodes} nodes make up 1 to {nodes} regions, not {regions}")));
-        }
-        let rf = self.rf.map_or(3 * regions, usize::from).min(nodes);
-        let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
-        let rf = if self.scenario.is_some() { nodes } else { rf };
-        let mut kinds = self.faults.clone();
-        let missing = if self.chaos { kinds.drop_missing() } else { Vec::new() };
-        for (kind, why) in missing {
-            console.note(format!("left out: {} ({why})", kind.counted()));
-        }
-        if kinds.take_turns() && (!self.chaos || nodes < 3) {
-            return Err(Failure::usage(
-                "who leads is struck with --chaos, where others are left to choose: -n 3 or more",
-            ));
-        }
-        let clock = clock_library().filter(|_| self.chaos && kinds.has(Kind::Clock));
-        let layout = Layout { nodes, regions, rf, r, w, clock };
+        let (layout, kinds) = self.plan(console)?;
+        let Layout { nodes, regions, rf, .. } = layout;
         let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
         cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
         tokio::select! {
@@ -220,7 +204,7 @@ impl Demo {
         let history = self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"));
         let recorder = Recorder::new(console::create(&history)?);
         let load = Load::new(recorder, cluster.addresses());
-        let mut facts = Facts { seed, started: Instant::now(), chaos: None, carts: None };
+        let mut facts = Facts { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
         introduce(console, &cluster, &layout);
         if self.scenario == Some(Scenario::UnsafeQuorum) {
             unsafe_quorum(console, &cluster, &load).await?;
@@ -230,13 +214,20 @@ impl Demo {
         load.start(self.clients, kinds.take_turns(), seed);
         let carts = self.chaos.then(|| Carts::open(cluster.addresses(), layout.w, seed));
         if self.chaos {
+            // With fewer copies some region has none of a key.
+            let locals = (regions > 1 && rf >= regions).then(|| Locals::open(cluster.addresses()));
+            let behind = carts.iter().map(|carts| &carts.behind).chain(locals.iter().map(|locals| &locals.behind));
+            let behind: Vec<&Behind> = behind.collect();
             load.set_rate(self.rate.max(1));
             facts.chaos = Some(
-                self.break_things(console, &mut cluster, (&load, carts.as_deref()), (kinds, seed), &stop)
+                self.break_things(console, &mut cluster, (&load, &behind), (kinds, seed), &stop)
                     .await
                     .or_exit(Exit::Bug)?,
             );
             load.set_rate(0);
+            if let Some(locals) = &locals {
+                facts.locals = Some(locals.close().await);
+            }
         }
         if !self.yes && stop.exit().is_none() {
             tokio::select! {
@@ -266,11 +257,38 @@ impl Demo {
         Ok((Some(outcome), if judged == Exit::Ok { exit } else { judged }))
     }
 
+    /// The cluster and the faults that the flags ask for.
+    fn plan(&self, console: &Console) -> Result<(Layout, Kinds), Failure> {
+        let nodes = usize::from(self.nodes);
+        let regions = usize::from(self.regions);
+        if !(1..=nodes).contains(&regions) {
+            return Err(Failure::usage(format!("{nodes} nodes make up 1 to {nodes} regions, not {regions}")));
+        }
+        let rf = self.rf.map_or(3 * regions, usize::from).min(nodes);
+        let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
+        let rf = if self.scenario.is_some() { nodes } else { rf };
+        let mut kinds = self.faults.clone();
+        let missing = if self.chaos { kinds.drop_missing() } else { Vec::new() };
+        for (kind, why) in missing {
+            console.note(format!("left out: {} ({why})", kind.counted()));
+        }
+        if kinds.take_turns() && (!self.chaos || nodes < 3) {
+            return Err(Failure::usage(
+                "who leads is struck with --chaos, where others are left to choose: -n 3 or more",
+            ));
+        }
+        if regions == 1 && kinds.iter().eq([Kind::Region]) {
+            return Err(Failure::usage("a region is cut off from others: --regions 2 or more"));
+        }
+        let clock = clock_library().filter(|_| self.chaos && kinds.has(Kind::Clock));
+        Ok((Layout { nodes, regions, rf, r, w, clock }, kinds))
+    }
+
     async fn break_things(
         &self,
         console: &Console,
         cluster: &mut Cluster,
-        (load, carts): (&Rc<Load>, Option<&Carts>),
+        (load, behind): (&Rc<Load>, &[&Behind]),
         (kinds, seed): (Kinds, u64),
         stop: &Stop,
     ) -> anyhow::Result<chaos::Done> {
@@ -291,7 +309,7 @@ impl Demo {
                 || stop.exit().is_some(),
                 |done, cluster, faults| {
                     watched.expect_writes(cluster.has_quorum(), faults);
-                    carts.into_iter().for_each(|carts| carts.behind.look(cluster, faults));
+                    behind.iter().for_each(|behind| behind.look(cluster, faults));
                     let kills = u64::from(done.kills(&counted));
                     let at = if self.kills.is_some() { kills } else { started.elapsed().as_secs() };
                     progress.at(at.min(length), || {
@@ -401,6 +419,8 @@ struct Facts {
     started: Instant,
     chaos: Option<chaos::Done>,
     carts: Option<Counted>,
+    /// Requests at a local level in regions that were cut off.
+    locals: Option<Served>,
 }
 
 impl Facts {
@@ -439,11 +459,10 @@ impl Facts {
         }
         if let Some(carts) = &self.carts {
             headline += &format!(", {} things in carts of siblings", grouped(carts.things as u64));
-            let Served { asked, answered } = carts.behind;
-            if asked > 0 {
-                headline += &format!(" ({} of {} requests behind cuts served)", grouped(answered), grouped(asked));
-            }
+            headline.extend(carts.behind.words("requests behind cuts").map(|words| format!(" ({words})")));
         }
+        let locals = self.locals.and_then(|locals| locals.words("local_quorum requests in cut-off regions"));
+        headline.extend(locals.map(|words| format!(", {words}")));
         if judgement.lww_keys > 0 {
             headline += &format!(", {} findings", judgement.findings.len());
         }
@@ -453,9 +472,8 @@ impl Facts {
             "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
             "linearizable_keys": judgement.linearizable_keys, "lww_keys": judgement.lww_keys,
             "things_in_carts": self.carts.as_ref().map(|carts| carts.things),
-            "behind_cuts": self.carts.as_ref().map(|carts| {
-                json!({ "asked": carts.behind.asked, "served": carts.behind.answered })
-            }),
+            "behind_cuts": self.carts.as_ref().map(|carts| carts.behind.object()),
+            "in_cut_off_regions": self.locals.map(Served::object),
             "ledger_writes": judgement.ledger, "us": took.as_micros() as u64,
             "longest_gap_us": done.longest_gap.as_micros() as u64,
             "longest_gap_faults": done.longest_gap_faults.names(),
@@ -463,7 +481,7 @@ impl Facts {
                 "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
                 "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
                 "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
-                "clock_jumps": chaos.count(Kind::Clock),
+                "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
                 "memory_early_bytes": chaos.memory.early, "memory_end_bytes": chaos.memory.end(),
                 "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
                 "restarts": chaos.restarts.len(), "costs": chaos.costs.object(),

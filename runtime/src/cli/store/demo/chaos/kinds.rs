@@ -21,6 +21,8 @@ pub(in super::super) enum Kind {
     Flip,
     /// A calendar that jumps, and jumps back.
     Clock,
+    /// As `Cut`, of a whole region from all others.
+    Region,
     /// As `Kill`, of whoever leads the configuration log.
     Leader,
     /// As `Pause`, of whoever leads it.
@@ -30,7 +32,7 @@ pub(in super::super) enum Kind {
 }
 
 impl Kind {
-    pub(in super::super) const ALL: [Self; 10] = [
+    pub(in super::super) const ALL: [Self; 11] = [
         Self::Kill,
         Self::Pause,
         Self::Cut,
@@ -38,6 +40,7 @@ impl Kind {
         Self::Full,
         Self::Flip,
         Self::Clock,
+        Self::Region,
         Self::Leader,
         Self::LeaderPause,
         Self::LeaderCut,
@@ -53,6 +56,7 @@ impl Kind {
             Self::Full => "full",
             Self::Flip => "flip",
             Self::Clock => "clock",
+            Self::Region => "region",
             Self::Leader => "leader",
             Self::LeaderPause => "leader-pause",
             Self::LeaderCut => "leader-cut",
@@ -69,6 +73,7 @@ impl Kind {
             Self::Full => "full disks",
             Self::Flip => "flipped bits",
             Self::Clock => "clock jumps",
+            Self::Region => "cuts of a region",
             Self::Leader => "kills of the leader",
             Self::LeaderPause => "pauses of the leader",
             Self::LeaderCut => "cuts of the leader",
@@ -81,7 +86,9 @@ impl Kind {
             Self::Leader => Some(Self::Kill),
             Self::LeaderPause => Some(Self::Pause),
             Self::LeaderCut => Some(Self::Cut),
-            Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
+            Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock | Self::Region => {
+                None
+            }
         }
     }
 
@@ -91,7 +98,7 @@ impl Kind {
             Self::Full if !cfg!(target_os = "linux") => Some("only Linux changes the limits of a running process"),
             Self::Clock if clock_library().is_none() => Some("libfaketime is not installed"),
             Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
-            Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
+            Self::Region | Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
         }
     }
 }
@@ -122,7 +129,7 @@ impl Kinds {
         self.iter().any(|kind| kind.to_leader().is_some())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Kind> {
+    pub(in super::super) fn iter(&self) -> impl Iterator<Item = Kind> {
         self.0.iter().copied()
     }
 
@@ -192,9 +199,9 @@ mod tests {
     #[test]
     fn kinds_are_read_from_a_list() {
         assert_eq!("kill, cut".parse(), Ok(Kinds(vec![Kind::Kill, Kind::Cut])));
-        assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..7].to_vec())));
+        assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..8].to_vec())));
         let error = "flood".parse::<Kinds>().unwrap_err();
-        let names = "kill, pause, cut, log, full, flip, clock, leader, leader-pause, leader-cut, all";
+        let names = "kill, pause, cut, log, full, flip, clock, region, leader, leader-pause, leader-cut, all";
         assert_eq!(error, format!("'flood' is none of {names}"));
     }
 

@@ -5,6 +5,7 @@
 //! | file     | what it knows                                                |
 //! |----------|--------------------------------------------------------------|
 //! | `kinds`  | what can be done to a cluster, and what this machine allows  |
+//! | `cuts`   | which links are cut, how, and for how long                   |
 //! | `turns`  | one fault at a time, and what it costs to lose the leader    |
 //! | `cost`   | what they have cost, put together                            |
 //! | `harm`   | one bit of one file                                          |
@@ -14,6 +15,7 @@
 //! it may refuse to serve, by name. Then the bit is turned back, and it must serve all that it held.
 
 mod cost;
+mod cuts;
 mod harm;
 mod kinds;
 mod memory;
@@ -30,7 +32,6 @@ use tokio::task::spawn_local;
 
 use super::cluster::{Cluster, State, is_ready};
 use super::log::Reading;
-use super::relay::Flow;
 use super::witness::Witness;
 use crate::cli::exit::Exit;
 use cost::Costs;
@@ -215,6 +216,7 @@ impl<'a> Chaos<'a> {
         let is_possible = |kind: &Kind| match kind {
             Kind::Kill | Kind::Pause => may_lose_one,
             Kind::Cut => nodes > 1 && !goes_on(|undo| matches!(undo, Undo::Heal)),
+            Kind::Region => self.cluster.regions.len() > 1 && !goes_on(|undo| matches!(undo, Undo::Heal)),
             Kind::Log => away < nodes,
             Kind::Full => away < nodes && !goes_on(|undo| matches!(undo, Undo::Grow(_))),
             Kind::Flip => nodes > 2 && may_lose_one && self.is_up(self.harmed),
@@ -225,7 +227,7 @@ impl<'a> Chaos<'a> {
         let mut possible: Vec<Kind> =
             Kind::ALL.into_iter().filter(|kind| self.kinds.has(*kind)).filter(is_possible).collect();
         // Mostly what a cluster is made for; the rest happens on top of it.
-        let is_usual = |kind: &Kind| matches!(kind, Kind::Kill | Kind::Pause | Kind::Cut);
+        let is_usual = |kind: &Kind| matches!(kind, Kind::Kill | Kind::Pause | Kind::Cut | Kind::Region);
         if self.rng.random_range(0..3) > 0 && possible.iter().any(is_usual) {
             possible.retain(is_usual);
         }
@@ -237,6 +239,7 @@ impl<'a> Chaos<'a> {
             Kind::Kill => self.kill().await?,
             Kind::Pause => self.pause()?,
             Kind::Cut => self.cut(),
+            Kind::Region => self.cut_region(),
             Kind::Log => self.leave_log(),
             Kind::Full => self.fill_disks()?,
             Kind::Flip => self.flip_bit().await?,
@@ -278,43 +281,6 @@ impl<'a> Chaos<'a> {
         (self.said)(&format!("stop n{} for {} ms", victim + 1, time.as_millis()));
         self.undo_in(time, Undo::Continue(victim));
         Ok(())
-    }
-
-    fn cut(&mut self) {
-        let nodes = self.cluster.nodes.len();
-        let alone = self.rng.random_range(0..nodes);
-        let flow = if self.rng.random_range(0..3) == 0 { Flow::Severed } else { Flow::Stalled };
-        let others: Vec<usize> = (0..nodes).filter(|node| *node != alone).collect();
-        let words = match self.rng.random_range(0..if nodes > 3 { 6 } else { 4 }) {
-            4.. => {
-                // Two sides, neither of which is a single node.
-                let first = self.rng.random_range(0..nodes);
-                let size = self.rng.random_range(2..=nodes - 2);
-                let (left, right): (Vec<_>, Vec<_>) = (0..nodes).partition(|node| (node + first) % nodes < size);
-                self.cluster.links.cut(&left, &right, flow);
-                format!("{} from {}", names(&left), names(&right))
-            }
-            0 => {
-                let other = others[self.rng.random_range(0..others.len())];
-                self.cluster.links.cut(&[alone], &[other], flow);
-                format!("n{}|n{}", alone + 1, other + 1)
-            }
-            1 => {
-                others.iter().for_each(|other| self.cluster.links.set(alone, *other, flow));
-                format!("everything from n{}", alone + 1)
-            }
-            2 => {
-                others.iter().for_each(|other| self.cluster.links.set(*other, alone, flow));
-                format!("everything to n{}", alone + 1)
-            }
-            _ => {
-                self.cluster.links.cut(&[alone], &others, flow);
-                format!("n{} from all", alone + 1)
-            }
-        };
-        let time = self.between(100, 3_000);
-        (self.said)(&format!("cut {words} ({flow:?}) for {} ms", time.as_millis()));
-        self.undo_in(time, Undo::Heal);
     }
 
     fn leave_log(&mut self) {
