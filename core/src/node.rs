@@ -503,6 +503,7 @@ impl Protocols {
             // Who is silent is asked less; what is enough is judged by answers and deadlines alone.
             Input::PeerLost { peer } => {
                 cx.shared.liveness.lost(peer);
+                self.coordinator.on_peer_lost(cx, peer);
                 self.chain.on_peer_lost(cx);
             }
             Input::PeerBack { peer } => {

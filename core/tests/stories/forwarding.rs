@@ -98,6 +98,17 @@ fn a_silent_home_leaves_the_write_unknown_and_a_retry_finds_it_there() {
 }
 
 #[test]
+fn nobody_waits_for_a_home_whose_connection_is_lost() {
+    let (mut cluster, k) = held_back();
+    let homes = cluster.homes(&k);
+    let call = cluster.ask(1, soon(put(&k, "a")));
+    cluster.lose(1, homes[1]);
+    assert!(!cluster.answers.contains_key(&call));
+    cluster.lose(1, homes[0]);
+    assert_eq!(cluster.answers[&call].outcome, Outcome::Unknown);
+}
+
+#[test]
 fn a_home_that_says_no_is_not_the_last_to_be_asked() {
     let (mut cluster, k) = held_back();
     let homes = cluster.homes(&k);
