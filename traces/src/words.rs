@@ -18,6 +18,9 @@ impl fmt::Display for Fault {
         f.write_str(self.kind().name())?;
         fields.remove("fault");
         sides(&mut fields).map_or(Ok(()), |sides| write!(f, " {sides}"))?;
+        if let Self::HomesCut { key, .. } = self {
+            fields.insert("key".to_owned(), key.to_string().into());
+        }
         // When it ends is said last, whatever else there is.
         let until = fields.remove("until").map(|until| ("until".to_owned(), until));
         for (name, value) in fields.into_iter().chain(until) {
