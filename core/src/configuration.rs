@@ -219,7 +219,7 @@ impl Configuration {
                         changed.members.push(member.member.id);
                     }
                 }
-                ClusterRow::Read(_) | ClusterRow::Voters(_) => {}
+                ClusterRow::Read(_) | ClusterRow::Voters(_) | ClusterRow::Replaced(..) => {}
             }
             cx.shared.cluster.learn(row);
         }

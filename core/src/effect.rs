@@ -577,6 +577,8 @@ pub enum BlankReason {
     },
     /// The cluster has let it go: others keep what it kept.
     Removed,
+    /// It asked to be let in with a life that was let in before, and replaced since: it stands on an old copy of a disk.
+    Replaced,
 }
 
 /// The buffer a node fills. The host drains it after each input.

@@ -218,12 +218,13 @@ impl ClusterState {
         if !self.names(node) && self.members_len() == Founding::MEMBERS_LIMIT {
             return Err(ChangeError::TooManyMembers);
         }
-        if self.life(node).is_some_and(|life| life.incarnation == incarnation) {
+        if self.was_admitted(node, incarnation) {
             return Err(ChangeError::AdmittedBefore);
         }
         let life = Life { admitted: epoch, incarnation };
         let row = MemberRow { member: member.clone(), address: address.into(), life, stage: MemberStage::Here };
-        Ok(self.lost_copies(epoch, node).chain([ClusterRow::Member(row)]).collect())
+        let replaced = self.life(node).map(|before| ClusterRow::Replaced(node, before.incarnation));
+        Ok(self.lost_copies(epoch, node).chain(replaced).chain([ClusterRow::Member(row)]).collect())
     }
 
     /// Whatever copies a member had are lost: new ones take their place, and do not count yet.

@@ -33,7 +33,7 @@ use crate::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, 
 use crate::keyspace::{Keyspace, Versions};
 use crate::placement::{self, Placement};
 use crate::shared::Shared;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -79,6 +79,8 @@ pub struct ClusterRows {
     /// Absent while the founders' choice stands.
     voters: Option<Voters>,
     members: BTreeMap<NodeId, MemberRow>,
+    /// Lives that were let in, and replaced since: one for each time that an operator had to.
+    replaced: BTreeSet<(NodeId, Incarnation)>,
     /// As the changes up to `epoch` left them: what the next change starts from, on every node alike.
     partitions: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
     /// Told by peers, ahead of the changes that this node has read.
@@ -180,6 +182,8 @@ pub enum ClusterRow {
     Read(EntryId),
     /// Who votes on changes.
     Voters(Voters),
+    /// A life that was let in, and whose place another one has got: a copy of its disk may still ask, and is never let in again.
+    Replaced(NodeId, Incarnation),
 }
 
 fn place_number(config: &PartitionConfig) -> u32 {
@@ -195,9 +199,13 @@ impl ClusterRow {
             Self::Member(row) => (&b"member"[..], row.member.id.0),
             Self::Read(_) => (&b"epoch"[..], 0),
             Self::Voters(_) => (&b"voters"[..], 0),
+            Self::Replaced(node, _) => (&b"replaced"[..], node.0),
         };
         let mut name = BytesMut::from(kind);
         name.put_u32(number);
+        if let Self::Replaced(_, incarnation) = self {
+            name.put_u64(incarnation.0);
+        }
         name.freeze()
     }
 
@@ -229,6 +237,7 @@ impl ClusterRows {
                     self.voters = Some(voters);
                 }
             }
+            ClusterRow::Replaced(node, incarnation) => drop(self.replaced.insert((node, incarnation))),
             ClusterRow::Member(row) => {
                 let known = self.members.get(&row.member.id);
                 if known.is_none_or(|known| known.order() <= row.order()) {
@@ -260,7 +269,8 @@ impl ClusterRows {
         let members = self.members.values().cloned().map(ClusterRow::Member);
         let partitions = self.partitions.values().cloned().map(ClusterRow::Partition);
         let voters = self.voters.iter().cloned().map(ClusterRow::Voters);
-        members.chain(partitions).chain(voters).chain([ClusterRow::Read(self.read)])
+        let replaced = self.replaced.iter().map(|&(node, incarnation)| ClusterRow::Replaced(node, incarnation));
+        members.chain(replaced).chain(partitions).chain(voters).chain([ClusterRow::Read(self.read)])
     }
 
     /// What is known of a partition, if a change has touched it.
@@ -365,6 +375,16 @@ impl ClusterState {
     /// The life of a member that a change has admitted; `None` where its founding life was the last.
     pub fn life(&self, node: NodeId) -> Option<Life> {
         self.rows.members.get(&node).map(|row| row.life).filter(|life| life.admitted > Self::FOUNDED)
+    }
+
+    /// Whether a change has admitted this life of a node, be it the present one or one that was replaced since.
+    pub fn was_admitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.life(node).is_some_and(|life| life.incarnation == incarnation) || self.was_replaced(node, incarnation)
+    }
+
+    /// Whether a change has admitted this life of a node, and a later change another one.
+    pub(crate) fn was_replaced(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.rows.replaced.contains(&(node, incarnation))
     }
 
     /// Whether a member is to leave.

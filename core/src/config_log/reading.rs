@@ -80,7 +80,7 @@ impl ConfigLog {
         let could_be = |row: &ClusterRow| match row {
             ClusterRow::Partition(config) => cx.shared.cluster.could_be(config),
             ClusterRow::Learned(_) => false,
-            ClusterRow::Member(_) | ClusterRow::Voters(_) => true,
+            ClusterRow::Member(_) | ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
             ClusterRow::Read(last) => *last == read,
         };
         let is_whole = rows.last() == Some(&ClusterRow::Read(read)) && rows.iter().all(could_be);

@@ -11,7 +11,7 @@
 //!
 //! A node with an empty disk that founds nothing draws a life as well, and asks every member to be let in with it. Until a
 //! committed change says so it counts for nothing ("joining"); then it is a member like any other, and whatever life the
-//! members knew of it before is over.
+//! members knew of it before is over. No life is let in twice.
 //!
 //! Every later boot counts once it is known: a majority of the members, itself included, must have said that they know of
 //! nothing that it has lost, and so must everybody else who can be reached and answers soon. An old copy of a disk remembers
@@ -187,8 +187,8 @@ impl Identity {
                     IdentityStage::Joining => Standing::Joining,
                     IdentityStage::Member => Standing::Returning,
                 };
-                if self.was_removed(cx) {
-                    return self.become_blank(cx, BlankReason::Removed);
+                if let Some(reason) = self.why_over(cx) {
+                    return self.become_blank(cx, reason);
                 }
                 // Whoever is connected answers at once.
                 self.patient_until = cx.instant() + cx.shared.config.introduce_interval;
@@ -372,9 +372,9 @@ impl Identity {
     pub(crate) fn on_members_changed(&mut self, cx: &mut Context<'_>, members: &[NodeId]) {
         for &member in members {
             if member == cx.shared.me {
-                match self.was_removed(cx) {
-                    true => self.become_blank(cx, BlankReason::Removed),
-                    false => self.complete_joining(cx),
+                match self.why_over(cx) {
+                    Some(reason) => self.become_blank(cx, reason),
+                    None => self.complete_joining(cx),
                 }
                 continue;
             }
@@ -445,11 +445,15 @@ impl Identity {
         }
     }
 
-    /// Whether this life has left, or one that came after it. Another one may ask to be let in.
-    fn was_removed(&self, cx: &Context<'_>) -> bool {
-        let (me, incarnation) = (cx.shared.me, cx.shared.sender.incarnation);
-        let is_its = || cx.shared.cluster.life(me).is_none_or(|life| life.incarnation == incarnation);
-        has_left(&cx.shared.cluster, me) && (self.stage == IdentityStage::Member || is_its())
+    /// Whether the changes that were read leave this life no place: it has left, or one that came after it, or it asks for a place that
+    /// it has had. Another one may ask to be let in.
+    fn why_over(&self, cx: &Context<'_>) -> Option<BlankReason> {
+        let (me, incarnation, cluster) = (cx.shared.me, cx.shared.sender.incarnation, &cx.shared.cluster);
+        let is_its = || cluster.life(me).is_none_or(|life| life.incarnation == incarnation);
+        if has_left(cluster, me) && (self.stage == IdentityStage::Member || is_its()) {
+            return Some(BlankReason::Removed);
+        }
+        (self.asks_in() && cluster.was_replaced(me, incarnation)).then_some(BlankReason::Replaced)
     }
 
     /// `epoch` is how far the sender has read the changes of the cluster. True if it asks to be let in and was already: it has
@@ -470,8 +474,7 @@ impl Identity {
                 self.on_introduce(cx, (from, epoch), introduced, (recovered, lineage), founding);
             }
             IdentityMessage::AskIn { founding } if founding == cx.shared.fingerprint => {
-                let life = cx.shared.cluster.life(from).map(|life| life.incarnation);
-                if life == Some(sender.incarnation) {
+                if cx.shared.cluster.was_admitted(from, sender.incarnation) {
                     sometimes!(cx, "identity: a node asks to be let in that was already");
                     return true;
                 }

@@ -433,6 +433,29 @@ fn a_copy_from_before_it_was_let_in_is_looked_at_before_it_counts() {
 }
 
 #[test]
+fn a_life_that_was_replaced_is_not_let_in_again() {
+    let mut cluster = Cluster::new(3);
+    let mut lives = Vec::new();
+    for epoch in [2, 3] {
+        cluster.crash(3);
+        cluster.come_back_blank(3, 780 + epoch);
+        cluster.settle();
+        let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
+        lives.push((cluster.hosts[&3].disk.clone(), admitting(3, incarnation)));
+        cluster.commit(&[1, 2, 3], epoch, &admitting(3, incarnation));
+        cluster.settle();
+    }
+    cluster.crash(3);
+    cluster.hosts.get_mut(&3).unwrap().disk = lives[0].0.clone();
+    cluster.restart(3);
+    for (epoch, life) in [(2, 0), (3, 1), (4, 0)] {
+        cluster.commit(&[1, 2, 3], epoch, &lives[life].1);
+    }
+    cluster.run_for(SECOND);
+    assert!(matches!(cluster.hosts[&3].node.standing(), Standing::Blank(_)));
+}
+
+#[test]
 fn an_old_copy_is_looked_at_by_a_majority_of_the_members_of_now() {
     let mut cluster = Cluster::new(3);
     let old = cluster.hosts[&1].disk.clone();

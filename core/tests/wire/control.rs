@@ -83,6 +83,7 @@ fn row(config: impl Strategy<Value = PartitionConfig>) -> impl Strategy<Value = 
         member.prop_map(|(member, address, life, stage)| {
             ClusterRow::Member(MemberRow { member, address, life, stage })
         }),
+        any::<(u32, u64)>().prop_map(|(node, drawn)| ClusterRow::Replaced(NodeId(node), Incarnation(drawn))),
         entry_id().prop_map(ClusterRow::Read),
         (epoch(), voters()).prop_map(|(epoch, all)| ClusterRow::Voters(Voters { epoch, all })),
     ]

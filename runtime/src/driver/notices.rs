@@ -306,6 +306,7 @@ fn why_blank(reason: BlankReason, view: &ClusterView) -> String {
     match reason {
         BlankReason::NoIdentity => format!("its disk has lost what it had acknowledged. {way_back}"),
         BlankReason::Removed => "it was removed from the cluster, and others keep what it kept; stop it".to_owned(),
+        BlankReason::Replaced => format!("its data directory is an old copy: it was replaced since. {way_back}"),
         BlankReason::Refused { by, reason } => {
             let why = match reason {
                 Refusal::OtherIncarnation { .. } => {

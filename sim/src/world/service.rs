@@ -266,10 +266,9 @@ impl Service {
         }
     }
 
-    /// Whoever asks is let in: anew if it is another life than the one that was let in last.
+    /// Whoever asks is let in, each life once.
     fn admit(&mut self, cx: &mut Context, node: NodeId, incarnation: Incarnation) {
-        let known = self.cluster.life(node).is_some_and(|life| life.incarnation == incarnation);
-        if self.plan.is_none() || known {
+        if self.plan.is_none() || self.cluster.was_admitted(node, incarnation) {
             return;
         }
         cx.mark("service: a node was let in");
