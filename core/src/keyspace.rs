@@ -290,7 +290,7 @@ impl Keyspace {
     pub fn need(&self, consistency: Consistency, is_read: bool) -> Result<Need, NoSuchLevel> {
         match (self.rules().levels, consistency, self.level) {
             // Of a chain no member tells what it alone holds.
-            (_, Consistency::Own, _) if is_read && self.mode != Mode::Chain => Ok(Need::Homes(1)),
+            (_, Consistency::Own, _) if is_read && self.rules().versions != Versions::Head => Ok(Need::Homes(1)),
             (Levels::Majority, Consistency::Regional(_), _) => Err(NoSuchLevel::LevelFixed),
             (Levels::PerRequest, Consistency::Regional(level), _)
             | (Levels::PerRequest, Consistency::Keyspace, Some(level)) => Ok(Need::Regional(level)),

@@ -14,7 +14,7 @@ use quorate_core::Standing;
 use quorate_core::cluster::{ChainMembers, Change, ChangeError, ClusterRow, ClusterState, Home, Place};
 use quorate_core::config::Founding;
 use quorate_core::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId};
-use quorate_core::keyspace::{Keyspace, Levels, Mode, Rules, Versions};
+use quorate_core::keyspace::{Keyspace, Levels, Rules, Versions};
 use quorate_core::placement::{SLOTS, partition_of_slot, slot};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ impl ClusterView {
             epoch: replicas.epoch,
             homes: replicas.homes().map(|home| home.node).collect(),
             stand_ins,
-            chain: (keyspace.mode == Mode::Chain).then(|| replicas.chain()),
+            chain: (keyspace.rules().versions == Versions::Head).then(|| replicas.chain()),
         })
     }
     /// The member of that number, if its address is known here.

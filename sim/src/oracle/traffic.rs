@@ -5,7 +5,7 @@
 //! that asks often, another could say ten times what it should, and nobody would hear it.
 
 use super::judgement::{Judgement, Property, broken};
-use quorate_core::keyspace::Mode;
+use quorate_core::keyspace::Versions;
 use quorate_core::message::{ChainKind, ConfigLogKind, Kind};
 use quorate_traces::{Cluster, Patience};
 use serde::{Deserialize, Serialize};
@@ -109,7 +109,7 @@ impl Sent {
 impl Traffic {
     pub(crate) fn new(nodes: usize, keys: usize, cluster: &Cluster, patience: &Patience) -> Self {
         // Whoever comes back joins the chain of each partition by itself.
-        let has_chains = cluster.keyspaces.iter().any(|space| space.mode == Mode::Chain);
+        let has_chains = cluster.keyspaces.iter().any(|space| space.mode.rules().versions == Versions::Head);
         let partitions = if has_chains { cluster.partitions.into() } else { 1 };
         let &Patience { probe, repair, election, lease, resend, .. } = patience;
         let (nodes, keys, notes) = (nodes as u64, keys as u64, 6 * nodes as u64 * u64::from(cluster.partitions));
