@@ -1,4 +1,4 @@
-//! What two homes tell each other until they hold the same: bytes, messages and time, by how much they differ.
+//! What two homes tell each other until they hold the same: bytes, messages, rounds and time, by how much they differ.
 //!
 //! ```text
 //! cargo run --release -p quorate-core --example repair_traffic [KEYS [DIFFERENCES…]]
@@ -14,7 +14,7 @@ use quorate_core::durable::{Step, StoreOp};
 use quorate_core::effect::{Notice, RepairNotice};
 use quorate_core::id::{ClusterId, Key, NodeId};
 use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::{Body, Message};
+use quorate_core::message::{Body, Message, RepairMessage};
 use quorate_core::row::Row;
 use quorate_core::store::{self, MapTree};
 use quorate_core::time::{Duration, Instant, Now, WallTime};
@@ -31,14 +31,14 @@ fn main() {
     let keys = numbers.first().copied().unwrap_or(100_000);
     let differences = numbers.get(1..).filter(|given| !given.is_empty()).unwrap_or(&[0, 1, 100, 10_000]);
     println!(
-        "{:>9} {:>11} {:>14} {:>14} {:>9} {:>8}",
-        "keys", "differences", "compared, B", "brought, B", "messages", "seconds"
+        "{:>9} {:>11} {:>14} {:>14} {:>9} {:>7} {:>8}",
+        "keys", "differences", "compared, B", "brought, B", "messages", "rounds", "seconds"
     );
     for &differing in differences {
         let mut pair = Pair::holding(keys, differing);
         let seconds = pair.run();
-        let Pair { compared, brought, messages, .. } = pair;
-        println!("{keys:>9} {differing:>11} {compared:>14} {brought:>14} {messages:>9} {seconds:>8.1}");
+        let Pair { compared, brought, messages, rounds, .. } = pair;
+        println!("{keys:>9} {differing:>11} {compared:>14} {brought:>14} {messages:>9} {rounds:>7} {seconds:>8.1}");
     }
 }
 
@@ -52,6 +52,8 @@ struct Pair {
     compared: usize,
     brought: usize,
     messages: usize,
+    /// Comparisons that either has begun, the one included that finds them equal.
+    rounds: usize,
 }
 
 impl Pair {
@@ -71,6 +73,7 @@ impl Pair {
             compared: 0,
             brought: 0,
             messages: 0,
+            rounds: 0,
         };
         pair.pass(Duration::from_secs(5));
         let cluster = ClusterState::founded(founding);
@@ -95,7 +98,7 @@ impl Pair {
 
     /// Lets them compare until they find that they hold the same; how long that took.
     fn run(&mut self) -> f64 {
-        (self.is_equal, self.compared, self.brought, self.messages) = (false, 0, 0, 0);
+        (self.is_equal, self.compared, self.brought, self.messages, self.rounds) = (false, 0, 0, 0, 0);
         let began = self.now;
         while !self.is_equal {
             self.pass(Duration::from_millis(10));
@@ -115,6 +118,7 @@ impl Pair {
             }
             while let Some((to, message)) = self.waiting.pop_front() {
                 let bytes = wire::encode(CLUSTER, 0, &message).into_bytes().len();
+                self.rounds += usize::from(matches!(message.body, Body::Repair(RepairMessage::Compare { .. })));
                 let sum = match message.body {
                     Body::Repair(_) => Some(&mut self.compared),
                     Body::Hint(_) => Some(&mut self.brought),

@@ -74,7 +74,8 @@ fn a_host_that_follows_no_request_gets_everything_else() {
     let is_followed = |effect: &Effect| match effect {
         Effect::Notice(Notice::Mark(_) | Notice::Chain(_)) => true,
         Effect::Notice(Notice::Coordinator(notice)) => {
-            !matches!(notice, CoordinatorNotice::PhaseDone { phase: PhaseKind::WriteBack, .. })
+            use CoordinatorNotice::{PhaseDone, RepairedInBackground};
+            !matches!(notice, PhaseDone { phase: PhaseKind::WriteBack, .. } | RepairedInBackground)
         }
         _ => false,
     };

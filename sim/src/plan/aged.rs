@@ -25,7 +25,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
 /// Homes do not compare themselves, and all of them answer a read in time.
 fn leave_it_to_reads(shape: &mut Shape) {
     let net = &mut shape.net;
-    net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 1_000) };
+    net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 500) };
     (net.rack_penalty, net.region_penalty, net.bandwidth) = (0, 0, 0);
     (shape.scheduler, shape.phases.ask_twice, shape.patience.repair) = (Scheduler::Latency, false, 0);
 }
