@@ -77,6 +77,23 @@ impl Coordinator {
         }
     }
 
+    /// The connection to a peer is gone, and any answer that was on it: who cannot do without that answer does not wait for it.
+    pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
+        let waiting = self.in_flight.iter().filter(|(_, pending)| pending.silent().any(|node| node == peer));
+        let waiting: Vec<RequestId> = waiting.map(|(_, pending)| pending.request).collect();
+        for request in waiting {
+            let pending = self.pending(request).expect("seen above");
+            if matches!(pending.phase, Phase::Forwarded(_)) {
+                // Nobody else may be asked: its callers hear now what they would hear at their deadline.
+                sometimes!(cx, "coordinator: a write was forwarded to somebody who is lost");
+                let need = pending.need.at_least();
+                self.fail(cx, request, Unavailable::TimedOut { have: 0, need });
+            } else if sloppy::replace_lost(cx, pending) {
+                self.ask(cx, request, Whom::Silent);
+            }
+        }
+    }
+
     /// A fresh count for the next phase: whom it asks, and what is enough, under the partition's present epoch.
     pub(super) fn tally(cx: &mut Context<'_>, pending: &mut Pending) -> Tally {
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
@@ -200,9 +217,10 @@ impl Coordinator {
 }
 
 marks! {
-    "coordinator: a region has lost its copies",
     "coordinator: a question begins anew under a new epoch",
+    "coordinator: a region has lost its copies",
     "coordinator: a store begins anew under a new epoch",
+    "coordinator: a write was forwarded to somebody who is lost",
     "coordinator: asks itself alone",
     "coordinator: others are asked, since the own copy does not answer",
     "coordinator: too few copies count any more",

@@ -17,7 +17,7 @@
 //! State: in the request, who coordinates it and who would not; for peers' writes, the table of `taken.rs`.
 
 use super::taken::Met;
-use super::{Coordinator, Goal, Pending, Phase, Write, sloppy};
+use super::{Coordinator, Goal, Phase, Write, sloppy};
 use crate::cluster::Home;
 use crate::context::Context;
 use crate::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
@@ -27,7 +27,6 @@ use crate::keyspace::{Consistency, Need, Versions};
 use crate::message::{Body, ForwardMessage, ForwardedEnd, Sender, Wanted};
 use crate::reach::{marks, sometimes};
 use crate::version::{CausalContext, Content, Version};
-use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Who waits for the answer of a request.
@@ -134,18 +133,6 @@ impl Coordinator {
             is_sloppy: pending.is_sloppy,
         };
         cx.send(home, Body::Forward(message));
-    }
-
-    /// The connection to a peer is gone, and any answer that was on it. Nobody else may be asked for what was forwarded there, so its
-    /// callers hear now what they would hear at their deadline.
-    pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
-        let waits = |pending: &&Pending| matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.home == peer);
-        let waiting = self.in_flight.iter().map(|(_, pending)| pending).filter(waits);
-        let waiting: Vec<_> = waiting.map(|pending| (pending.request, pending.need.at_least())).collect();
-        for (request, need) in waiting {
-            sometimes!(cx, "forward: the other coordinator is lost");
-            self.fail(cx, request, Unavailable::TimedOut { have: 0, need });
-        }
     }
 
     pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage) {
@@ -271,5 +258,4 @@ marks! {
     "forward: asked again for what is under way",
     "forward: stored by another coordinator",
     "forward: the other coordinator does not know either",
-    "forward: the other coordinator is lost",
 }

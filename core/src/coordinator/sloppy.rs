@@ -82,6 +82,19 @@ pub(super) fn prepare(cx: &mut Context<'_>, pending: &Pending, tally: &mut Tally
     sometimes!(cx, any, "sloppy: others stand in for homes that are away");
 }
 
+/// A home was lost while it was asked: where too few are left, others stand in at once. True if there is somebody to ask.
+pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut Pending) -> bool {
+    let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
+    let is_there = |node: &NodeId| cx.shared.liveness.reachable(*node);
+    if !pending.is_sloppy || tally.is_met_by(tally.targets().iter().map(|target| target.node).filter(is_there)) {
+        return false;
+    }
+    let away: Vec<NodeId> = tally.unfilled().filter(|home| tally.counts(*home) && !is_there(home)).collect();
+    let any = stand_in(cx, (pending.group, pending.partition), tally, &away);
+    sometimes!(cx, any, "sloppy: others stand in for a home that was lost");
+    any
+}
+
 impl Coordinator {
     /// Homes have not answered in time, or refuse: others are asked in their place, if there are any left.
     pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
@@ -97,6 +110,7 @@ impl Coordinator {
 }
 
 marks! {
+    "sloppy: others stand in for a home that was lost",
     "sloppy: others stand in for homes that are away",
     "sloppy: others stand in for homes that do not answer",
 }

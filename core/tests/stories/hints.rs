@@ -313,6 +313,21 @@ fn others_stand_in_for_homes_that_are_away_and_bring_them_what_they_kept() {
 }
 
 #[test]
+fn others_stand_in_at_once_for_homes_that_are_lost_while_they_are_asked() {
+    let (mut cluster, k) = (Cluster::new(5), "any/k");
+    let homes = cluster.homes(k);
+    cluster.put(homes[0], k, "first");
+    homes[1..].iter().for_each(|&home| cluster.crash(home));
+    let call = cluster.ask(homes[0], put(k, "v"));
+    cluster.lose(homes[0], homes[1]);
+    cluster.deliver();
+    assert!(!cluster.answers.contains_key(&call), "two homes may still answer");
+    cluster.lose(homes[0], homes[2]);
+    cluster.deliver();
+    assert_eq!((&cluster.answers[&call].outcome, cluster.answers[&call].hints), (&Outcome::Stored, 1));
+}
+
+#[test]
 fn who_leaves_goes_once_it_has_brought_what_it_kept_for_others() {
     let k = "any/k";
     let mut cluster = Cluster::deciding(6);
