@@ -43,8 +43,9 @@ use crate::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::reach::{Marks, marks, sometimes};
 use crate::time::{Duration, Instant};
 use crate::timers::IdentityTimer;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use peers::PeerLog;
 use serde::{Deserialize, Serialize};
 
 /// What a node may do.
@@ -83,13 +84,8 @@ pub(crate) struct Identity {
     /// Who of them has read most of the changes of the cluster, and how far.
     reader: (Epoch, NodeId),
     remembered: BTreeMap<NodeId, KnownPeer>,
-    /// The most of its log that each peer has called durable.
-    heard: BTreeMap<NodeId, LogPosition>,
-    /// The disks on which each peer was accepted last.
-    disks: BTreeMap<NodeId, u64>,
-    /// Those on which it was refused, the latest last. Such a disk grows with every start, and so does its count of boots, but
-    /// what it has lost stays lost.
-    refused: BTreeMap<NodeId, VecDeque<u64>>,
+    /// By life: the next one has another disk, and a log that begins anew.
+    logs: BTreeMap<(NodeId, Incarnation), PeerLog>,
     /// Rounds of introductions so far, up to [`ROUNDS_DOUBLED_MAX`].
     rounds: u32,
     /// Until then a node that has started again waits for everybody who can be reached.
@@ -123,9 +119,7 @@ impl Identity {
             known_by: BTreeSet::new(),
             reader: (Epoch(0), NodeId(0)),
             remembered: durable.peers.clone(),
-            heard: BTreeMap::new(),
-            disks: BTreeMap::new(),
-            refused: BTreeMap::new(),
+            logs: BTreeMap::new(),
             rounds: 0,
             patient_until: Instant::ZERO,
             pending: BTreeMap::new(),
@@ -222,7 +216,7 @@ impl Identity {
                 }
             }
             Purpose::Remember { peer, known, lineage } if durable => {
-                self.disks.insert(peer, lineage);
+                self.log_of(peer, known.incarnation).disk = Some(lineage);
                 self.accept(cx, peer, known);
             }
             // It counts once it is remembered; it will introduce itself again.
@@ -384,10 +378,8 @@ impl Identity {
                 sometimes!(cx, "identity: a life of a peer is over");
                 cx.shared.accepted.remove(&member);
                 self.known_by.remove(&member);
-                self.heard.remove(&member);
-                self.disks.remove(&member);
-                self.refused.remove(&member);
             }
+            self.logs.retain(|&(peer, life), _| peer != member || is_current(&cx.shared.cluster, peer, life));
             self.introduce_later(cx);
         }
     }

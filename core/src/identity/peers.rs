@@ -4,14 +4,42 @@ use super::{Identity, Purpose, Standing, has_left, is_current};
 use crate::context::Context;
 use crate::durable::{Fact, KnownPeer};
 use crate::effect::IdentityNotice;
-use crate::id::{Epoch, LogPosition, NodeId, Owner};
+use crate::id::{Epoch, Incarnation, LogPosition, NodeId, Owner};
 use crate::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, Message};
 use crate::reach::{marks, sometimes};
+use alloc::collections::VecDeque;
+use serde::{Deserialize, Serialize};
 
 /// So many refused boots of each peer are remembered.
 const REFUSED_MAX: usize = 8;
 
+/// What this process has seen of the log of one life of a peer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct PeerLog {
+    /// The most of it that the peer has called durable.
+    heard: LogPosition,
+    /// The disk on which it was accepted last.
+    pub(super) disk: Option<u64>,
+    /// Those on which it was refused, the latest last. Such a disk grows with every start, and so does its count of boots, but
+    /// what it has lost stays lost.
+    refused: VecDeque<u64>,
+}
+
+impl PeerLog {
+    fn refuse(&mut self, lineage: u64) {
+        self.refused.retain(|&other| other != lineage);
+        self.refused.push_back(lineage);
+        if self.refused.len() > REFUSED_MAX {
+            self.refused.pop_front();
+        }
+    }
+}
+
 impl Identity {
+    pub(super) fn log_of(&mut self, peer: NodeId, life: Incarnation) -> &mut PeerLog {
+        self.logs.entry((peer, life)).or_default()
+    }
+
     /// Whether a message comes from somebody who has left, and does not know it yet.
     pub(crate) fn has_left(&self, cx: &Context<'_>, from: NodeId, message: &Message) -> bool {
         let asks_in = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
@@ -88,14 +116,15 @@ impl Identity {
         }
     }
 
-    /// Whether a boot was accepted.
+    /// Whether a boot is accepted. One that was, and is heard no more, has still acknowledged what it says is durable.
     fn knows(&mut self, cx: &Context<'_>, from: NodeId, Message { sender, .. }: &Message) -> bool {
-        if cx.shared.accepted.get(&from) != Some(&(sender.incarnation, sender.boot)) {
-            return false;
+        let boot = (sender.incarnation, sender.boot);
+        let is_accepted = cx.shared.accepted.get(&from) == Some(&boot);
+        if is_accepted || self.remembered.get(&from).is_some_and(|known| (known.incarnation, known.boot) == boot) {
+            let log = self.log_of(from, sender.incarnation);
+            log.heard = sender.position.max(log.heard);
         }
-        let heard = self.heard.entry(from).or_default();
-        *heard = sender.position.max(*heard);
-        true
+        is_accepted
     }
 
     pub(super) fn on_introduce(
@@ -115,7 +144,7 @@ impl Identity {
             Ok(()) if remembered == Some(introduced) => {
                 sometimes!(cx, "identity: a known boot introduces itself again");
                 self.accept(cx, from, introduced);
-                self.disks.insert(from, disk.1);
+                self.log_of(from, introduced.incarnation).disk = Some(disk.1);
             }
             Ok(()) => {
                 sometimes!(cx, remembered.is_some(), "identity: a known peer has restarted");
@@ -132,8 +161,9 @@ impl Identity {
                 sometimes!(cx, reason == IdentityRefusal::SeenTwice, "identity: a boot was seen before");
                 let has_less = matches!(reason, IdentityRefusal::StateLost { .. });
                 sometimes!(cx, has_less, "identity: a peer came back with less");
-                if has_less || reason == IdentityRefusal::SeenTwice && self.is_other_disk(from, disk.1) {
-                    self.refuse(from, disk.1);
+                let life = introduced.incarnation;
+                if has_less || reason == IdentityRefusal::SeenTwice && self.is_other_disk(from, life, disk.1) {
+                    self.log_of(from, life).refuse(disk.1);
                 }
                 cx.notice(IdentityNotice::PeerRefused { peer: from, reason });
                 let KnownPeer { boot, nonce, .. } = introduced;
@@ -143,22 +173,13 @@ impl Identity {
     }
 
     /// Whether a peer is known to stand on another disk: a late word of an earlier boot comes from the same.
-    fn is_other_disk(&self, peer: NodeId, lineage: u64) -> bool {
+    fn is_other_disk(&self, peer: NodeId, life: Incarnation, lineage: u64) -> bool {
         let under_way = |purpose: &Purpose| match purpose {
             Purpose::Remember { peer: other, lineage: of, .. } => (*other, *of) == (peer, lineage),
             Purpose::Start | Purpose::Complete | Purpose::Return => false,
         };
-        self.disks.get(&peer).is_some_and(|known| *known != lineage) && !self.pending.values().any(under_way)
-    }
-
-    /// Remembers that a peer was refused on a disk.
-    fn refuse(&mut self, peer: NodeId, lineage: u64) {
-        let refused = self.refused.entry(peer).or_default();
-        refused.retain(|&other| other != lineage);
-        refused.push_back(lineage);
-        if refused.len() > REFUSED_MAX {
-            refused.pop_front();
-        }
+        let accepted = self.logs.get(&(peer, life)).and_then(|log| log.disk);
+        accepted.is_some_and(|known| known != lineage) && !self.pending.values().any(under_way)
     }
 
     fn judge(
@@ -193,9 +214,10 @@ impl Identity {
         if introduced.boot < known.boot || (introduced.boot == known.boot && introduced.nonce != known.nonce) {
             return Err(IdentityRefusal::SeenTwice);
         }
-        let heard = self.heard.get(&from).copied().unwrap_or_default();
-        let was_refused = || self.refused.get(&from).is_some_and(|refused| refused.contains(&lineage));
-        if introduced.boot > known.boot && (recovered < heard || was_refused()) {
+        let Some(&PeerLog { heard, ref refused, .. }) = self.logs.get(&(from, known.incarnation)) else {
+            return Ok(());
+        };
+        if introduced.boot > known.boot && (recovered < heard || refused.contains(&lineage)) {
             return Err(IdentityRefusal::StateLost { heard });
         }
         Ok(())

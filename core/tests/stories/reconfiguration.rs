@@ -5,7 +5,7 @@ use crate::story::{Cluster, get, key, put, value};
 use quorate_core::Standing;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
 use quorate_core::config::Member;
-use quorate_core::effect::{ConfigurationNotice, IdentityNotice, Notice, Outcome, Unavailable};
+use quorate_core::effect::{BlankReason, ConfigurationNotice, IdentityNotice, Notice, Outcome, Unavailable};
 use quorate_core::id::{Epoch, GroupId, Incarnation, NodeId, PartitionId};
 use quorate_core::input::ClientRequest;
 use quorate_core::keyspace::{Consistency, Regional};
@@ -481,4 +481,46 @@ fn an_old_copy_is_looked_at_by_a_majority_of_the_members_of_now() {
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
     assert!(matches!(cluster.hosts[&1].node.standing(), Standing::Blank(_)), "it has lost what it had stored");
+}
+
+#[test]
+fn a_new_life_is_not_measured_by_the_log_of_the_one_before() {
+    let mut cluster = Cluster::new(3);
+    for round in 0..200 {
+        cluster.put(1, "reg/x", &round.to_string());
+    }
+    cluster.crash(3);
+    let long = cluster.hosts[&3].disk.applied();
+    cluster.come_back_blank(3, 780);
+    cluster.settle();
+    let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
+    cluster.commit(&[1, 2, 3], 2, &admitting(3, incarnation));
+    cluster.settle();
+    cluster.crash(3);
+    assert!(cluster.hosts[&3].disk.applied() < long);
+    cluster.restart(3);
+    cluster.run_for(SECOND);
+    assert_eq!(cluster.hosts[&3].node.standing(), Standing::Member);
+}
+
+#[test]
+fn a_late_word_of_a_boot_that_is_heard_no_more_still_tells_how_far_its_log_had_come() {
+    let mut cluster = Cluster::new(3);
+    let old = cluster.hosts[&3].disk.clone();
+    cluster.ask(1, put("k", "v"));
+    cluster.deliver_between(1, 3);
+    let late = cluster.take_waiting(3, 1);
+    assert!(!late.is_empty());
+    cluster.cut(&[2], &[3]);
+    // Somebody asks for its place, and is not let in.
+    cluster.crash(3);
+    cluster.come_back_blank(3, 780);
+    cluster.settle();
+    cluster.crash(3);
+    late.into_iter().for_each(|message| cluster.hear(1, 3, message));
+    cluster.hosts.get_mut(&3).unwrap().disk = old;
+    cluster.restart(3);
+    cluster.run_for(SECOND);
+    let standing = cluster.hosts[&3].node.standing();
+    assert!(matches!(standing, Standing::Blank(BlankReason::Refused { .. })), "{standing:?}");
 }

@@ -1,10 +1,11 @@
 //! A log calls nothing lost that is not, and nothing whole that is not; and no node stays out without a reason.
 //!
 //! What was done to a disk on purpose is known: only a node whose disk was harmed may report a loss, find its store
-//! unreadable, or stay out.
+//! unreadable, or stay out. What was done to an earlier disk does not excuse that a new life is taken for an old copy.
 
 use super::judgement::{Judgement, Property, broken, node_name};
 use quorate_core::effect::BlankReason;
+use quorate_core::message::IdentityRefusal;
 use quorate_core::wal;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ struct State {
     told_loss: bool,
     /// Its disk was taken away, or put back to an earlier time.
     replaced: bool,
+    /// The harm was done to the disk that it has now, and not only to one that was taken away.
+    is_present_harmed: bool,
 }
 
 impl Honest {
@@ -33,7 +36,7 @@ impl Honest {
     /// Something was done to the disk. It may have hit what proves an earlier loss: then nothing tells of that any more.
     pub(crate) fn harmed(&mut self, node: usize) {
         let state = &mut self.nodes[node];
-        (state.harmed, state.told_loss) = (true, false);
+        (state.harmed, state.is_present_harmed, state.told_loss) = (true, true, false);
     }
 
     pub(crate) fn is_harmed(&self, node: usize) -> bool {
@@ -41,9 +44,9 @@ impl Honest {
     }
 
     /// The disk is another one.
-    pub(crate) fn replaced(&mut self, node: usize) {
+    pub(crate) fn replaced(&mut self, node: usize, is_empty: bool) {
         let state = &mut self.nodes[node];
-        (state.told_loss, state.replaced) = (false, true);
+        (state.told_loss, state.replaced, state.is_present_harmed) = (false, true, !is_empty);
     }
 
     /// Whether a node has had another disk before.
@@ -76,8 +79,15 @@ impl Honest {
     }
 
     pub(crate) fn stays_out(&self, node: usize, reason: BlankReason) -> Judgement {
-        // Nobody is removed unless the run says so.
-        if self.is_harmed(node) || node >= self.founders || reason == BlankReason::Removed {
+        let is_excused = match reason {
+            BlankReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. } => {
+                self.nodes[node].is_present_harmed
+            }
+            // Nobody is removed unless the run says so.
+            BlankReason::Removed => true,
+            _ => self.is_harmed(node) || node >= self.founders,
+        };
+        if is_excused {
             return Ok(());
         }
         let words = format!("{} stays out ({reason:?}), but nothing harmed its disk", node_name(node));
@@ -98,6 +108,17 @@ mod tests {
         assert!(honest.started(0, &lost).is_ok() && honest.started(0, &[]).is_err());
         honest.harmed(0);
         assert!(honest.started(0, &[]).is_ok());
+    }
+
+    #[test]
+    fn an_empty_disk_is_no_old_copy() {
+        let mut honest = Honest::new(1, 1);
+        let refused = BlankReason::Refused { by: quorate_core::id::NodeId(2), reason: IdentityRefusal::SeenTwice };
+        honest.harmed(0);
+        honest.replaced(0, false);
+        assert!(honest.stays_out(0, refused).is_ok());
+        honest.replaced(0, true);
+        assert!(honest.stays_out(0, refused).is_err() && honest.stays_out(0, BlankReason::NoIdentity).is_ok());
     }
 
     #[test]

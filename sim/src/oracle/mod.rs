@@ -413,8 +413,8 @@ impl Oracles {
                 self.forget_single_copies(keys, node);
             }
             Seen::Damaged { node, key } => self.values.damaged(node, key),
-            Seen::Replaced { node } => {
-                self.honest.replaced(node);
+            Seen::Replaced { node, is_empty } => {
+                self.honest.replaced(node, is_empty);
                 self.values.replaced(node);
             }
             Seen::Started { node, lost, recovered } => {

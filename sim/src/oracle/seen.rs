@@ -108,7 +108,7 @@ pub(crate) enum Seen<'a> {
     /// A node starts on a disk that had broken its word: what it called durable may be gone, and nothing shows that.
     Deceived { node: usize },
     /// A node's disk is another one from now on: empty, or of an earlier time.
-    Replaced { node: usize },
+    Replaced { node: usize, is_empty: bool },
     /// A process began; what its log calls lost, and whether it goes on with what its disk held.
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
     /// What the disk of a node that has recovered holds of a key.

@@ -160,7 +160,7 @@ impl Faults {
                         true => witnesses.lost_disk(index(n)),
                         false => witnesses.put_back(index(n)),
                     });
-                    cx.see(Seen::Replaced { node: index(n) });
+                    cx.see(Seen::Replaced { node: index(n), is_empty: marked });
                     cx.mattered(kind);
                 }
             }
@@ -299,7 +299,7 @@ pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) 
     }
     host.wipe();
     hosts.witnesses.iter_mut().for_each(|witnesses| witnesses.lost_disk(node));
-    cx.see(Seen::Replaced { node });
+    cx.see(Seen::Replaced { node, is_empty: true });
 }
 
 /// One file of a log loses its end while its node is down.
