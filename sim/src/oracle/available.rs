@@ -22,6 +22,8 @@ pub(crate) struct Available {
     regions: u32,
     /// The newest stamp that was chosen for each key.
     newest: BTreeMap<usize, Hlc>,
+    /// Nodes remember fewer writes than the run has.
+    is_forgetful: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,7 +58,8 @@ impl Available {
             }
             _ => None,
         };
-        Self { cut, regions: cluster.regions.max(1), newest: BTreeMap::new() }
+        let is_forgetful = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
+        Self { cut, regions: cluster.regions.max(1), newest: BTreeMap::new(), is_forgetful }
     }
 
     /// Whether a request that begins now must be served by the node that it goes to.
@@ -100,6 +103,12 @@ impl Available {
         bound.is_some_and(|bound| self.newest.get(&key).is_some_and(|newest| *newest > bound))
     }
 
+    /// Whether a home may have forgotten later writes that were handed to it: then it cannot tell one that they have passed on
+    /// the way from one that it has done, and calls it unknown.
+    pub(crate) fn is_forgetful(&self) -> bool {
+        self.is_forgetful
+    }
+
     /// How such a request was answered.
     pub(crate) fn answered(node: usize, outcome: &Outcome) -> Judgement {
         let why = match outcome {
@@ -140,7 +149,7 @@ mod tests {
     fn a_side_must_serve_what_it_has_copies_for_while_the_cut_lasts() {
         // Nodes 0 and 1 on one side, 2 to 4 on the other; regions are {0, 2, 4} and {1, 3}.
         let cut = Cut { from: 100, to: 200, side: vec![true, true, false, false, false] };
-        let mut available = Available { cut: Some(cut), regions: 2, newest: BTreeMap::new() };
+        let mut available = Available { cut: Some(cut), regions: 2, ..Available::default() };
         let facts = KeyFacts {
             key: Key::new(Bytes::from_static(b"k")).unwrap(),
             place: Default::default(),
