@@ -22,6 +22,8 @@ const LATE: u64 = 6;
 const ELECTED: u64 = 12;
 /// Whoever stands for election asks twice, first for a trial, and hears as many answers.
 const STANDS: u64 = 4;
+/// A word to somebody who does not know its sender yet: he says so, is told who that is, and confirms it.
+const OF_STRANGER: u64 = 3;
 /// While everything heals, nodes that are not there yet are asked through others, and there is news.
 const HEALING: u64 = 5;
 /// For so many periods after healing, suspicions of before and their denials may still be news; a member with news asks three others
@@ -136,13 +138,16 @@ impl Traffic {
         let mut allowed = self.periodic(span);
         let with_news = (NEWS_PERIODS * self.probe).saturating_sub(healed).min(span);
         allowed[0] += (OF_NEWS * self.nodes * with_news).checked_div(self.probe).unwrap_or(0);
-        let most = more + allowed.iter().sum::<u64>();
+        // Who has just been let in asks for all its partitions at once, perhaps of somebody who has not met it yet.
+        let introductions = if refilled { OF_STRANGER * sent.brought.0.min(self.notes) } else { 0 };
+        let most = more + introductions + allowed.iter().sum::<u64>();
         let talk = TALKERS.into_iter().zip(sent.talk.into_iter().zip(allowed));
         // Who has just come to keep something may be brought the last of it, as large as its values are. Nobody else is.
         let (messages, bytes) = sent.brought;
         let copies = if refilled { (messages, self.notes) } else { (messages, 0) };
         let bytes = if refilled { sent.bytes } else { sent.bytes + bytes };
-        let others = [("all others", (sent.others, 0)), ("copies", copies), ("bytes", (bytes, most * BYTES))];
+        let others =
+            [("all others", (sent.others, introductions)), ("copies", copies), ("bytes", (bytes, most * BYTES))];
         let said = talk.chain(others);
         for (who, (said, allowed)) in said {
             if said > allowed + more {
