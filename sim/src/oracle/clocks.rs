@@ -28,7 +28,7 @@ const TICKS_PER_BOOT: u64 = 1_000_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Clocks {
     drift_max: u64,
-    /// How many members a majority is one of.
+    /// The fewest members that a majority has been one of: trust that was won then lasts.
     members: usize,
     /// How old a reading of a peer's wall may be when it comes.
     age_max: i64,
@@ -66,6 +66,11 @@ struct Stand {
 impl Clocks {
     pub(crate) fn new(founders: usize, nodes: usize, drift_max: u64, age_max: u64) -> Self {
         Self { drift_max, members: founders, age_max: age_max as i64, nodes: vec![Seen::default(); nodes] }
+    }
+
+    /// Some node counts so many members.
+    pub(crate) fn configured(&mut self, members: usize) {
+        self.members = members.min(self.members);
     }
 
     /// Ways in which a wall stands are told apart by this much.

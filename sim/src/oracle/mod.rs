@@ -553,6 +553,7 @@ impl Oracles {
 
     fn configured(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, docket: &mut Docket) {
         self.chains.configured(cluster);
+        self.clocks.configured(cluster.members_len());
         docket.enter(None, None, self.order.configured(node, cluster));
         if !self.copies.is_news(cluster.epoch()) {
             return;

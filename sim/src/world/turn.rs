@@ -330,8 +330,11 @@ impl Hosts {
 
     /// A node counts from now on, be it on a disk that was put back.
     fn counts(&mut self, cx: &mut Context, node: usize) {
-        let members = self.all.len();
-        let Some(sender) = self.all[node].running().and_then(|running| running.node.sender()) else { return };
+        let Some(running) = self.all[node].running() else { return };
+        let (Some(sender), Some(cluster)) = (running.node.sender(), running.node.cluster()) else { return };
+        // Whoever has left is not asked, whatever it remembers.
+        let has_left = |id: &u32| cluster.member_row(NodeId(*id)).is_some_and(|row| !row.is_member());
+        let members = self.all.len() - (1..=self.all.len() as u32).filter(has_left).count();
         let counted = self.witnesses.as_mut().and_then(|witnesses| witnesses.counts(node, sender.incarnation));
         if let Some(vouchers) = counted {
             if 2 * (vouchers + 1) > members {
