@@ -350,16 +350,21 @@ fn a_late_answer_to_the_old_life_counts_for_nothing_where_it_keeps_no_copy() {
     assert_eq!(cluster.answers.get(&asked), None, "one home and an answer to somebody else are no majority");
 }
 
+/// The third of three nodes, which is down, comes back on an empty disk and is let in.
+fn replace_third(cluster: &mut Cluster, seed: u64) {
+    cluster.come_back_blank(3, seed);
+    cluster.settle();
+    let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
+    cluster.commit(&[1, 2, 3], 2, &admitting(3, incarnation));
+    cluster.settle();
+}
+
 #[test]
 fn the_old_life_is_refused_wherever_the_new_one_is_known() {
     let mut cluster = Cluster::new(3);
     let old = cluster.hosts[&3].disk.clone();
     cluster.crash(3);
-    cluster.come_back_blank(3, 779);
-    cluster.settle();
-    let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
-    cluster.commit(&[1, 2, 3], 2, &admitting(3, incarnation));
-    cluster.settle();
+    replace_third(&mut cluster, 779);
     // Somebody finds the old disk and puts it back.
     cluster.crash(3);
     cluster.hosts.get_mut(&3).unwrap().disk = old;
@@ -491,11 +496,7 @@ fn a_new_life_is_not_measured_by_the_log_of_the_one_before() {
     }
     cluster.crash(3);
     let long = cluster.hosts[&3].disk.applied();
-    cluster.come_back_blank(3, 780);
-    cluster.settle();
-    let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
-    cluster.commit(&[1, 2, 3], 2, &admitting(3, incarnation));
-    cluster.settle();
+    replace_third(&mut cluster, 780);
     cluster.crash(3);
     assert!(cluster.hosts[&3].disk.applied() < long);
     cluster.restart(3);
