@@ -28,7 +28,8 @@ fn a_node_that_was_recorded_is_lived_again_and_a_difference_is_named() {
 
     // Another answer to the same question, and a line that was being written when the process died.
     let life = fs::read_to_string(folder.join("n1.node.jsonl")).unwrap();
-    assert!(life.contains("\"outcome\":\"Stored\""), "a write was answered");
+    let log = fs::read_to_string(folder.join("n1.log")).unwrap();
+    assert!(life.contains("\"outcome\":\"Stored\""), "no answer to a write was recorded:\n{log}");
     let other = life.replacen("\"outcome\":\"Stored\"", "\"outcome\":\"Missing\"", 1) + "{\"now\":[1";
     fs::write(folder.join("other.node.jsonl"), other).unwrap();
     let (code, said) = quorate(&folder, &["replay", "other.node.jsonl"]);
