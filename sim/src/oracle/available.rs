@@ -10,7 +10,7 @@ use quorate_core::keyspace::{Need, Regional};
 use quorate_core::version::Hlc;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Until a cut is noticed.
 const NOTICED_AFTER: u64 = 1_000_000;
@@ -24,6 +24,9 @@ pub(crate) struct Available {
     newest: BTreeMap<usize, Hlc>,
     /// Nodes remember fewer writes than the run has.
     is_forgetful: bool,
+    /// The highest number of a write that each node has handed to each other, and the operations that came behind it.
+    handed: BTreeMap<(usize, usize), u64>,
+    late: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,7 +62,7 @@ impl Available {
             _ => None,
         };
         let is_forgetful = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
-        Self { cut, regions: cluster.regions.max(1), newest: BTreeMap::new(), is_forgetful }
+        Self { cut, regions: cluster.regions.max(1), is_forgetful, ..Self::default() }
     }
 
     /// Whether a request that begins now must be served by the node that it goes to.
@@ -103,10 +106,19 @@ impl Available {
         bound.is_some_and(|bound| self.newest.get(&key).is_some_and(|newest| *newest > bound))
     }
 
-    /// Whether a home may have forgotten later writes that were handed to it: then it cannot tell one that they have passed on
-    /// the way from one that it has done, and calls it unknown.
-    pub(crate) fn is_forgetful(&self) -> bool {
-        self.is_forgetful
+    /// A write that one node hands to another arrives; `counter` is its number with the first.
+    pub(crate) fn handed(&mut self, (from, to): (usize, usize), counter: u64, op: Option<u32>) {
+        if self.cut.is_some() && self.is_forgetful {
+            let highest = self.handed.entry((from, to)).or_default();
+            self.late.extend(op.filter(|_| counter <= *highest));
+            *highest = counter.max(*highest);
+        }
+    }
+
+    /// Whether a write has reached a home behind itself or a later one, which that home may have forgotten: then it cannot tell
+    /// it from one that it has done, and calls it unknown.
+    pub(crate) fn may_be_forgotten(&self, op: u32) -> bool {
+        self.late.contains(&op)
     }
 
     /// How such a request was answered.
@@ -179,5 +191,10 @@ mod tests {
         available.chose(3, stamp(70));
         assert!(available.is_overtaken(3, Some(stamp(60))) && !available.is_overtaken(3, Some(stamp(80))));
         assert!(!available.is_overtaken(3, None) && !available.is_overtaken(4, Some(stamp(60))));
+        available.is_forgetful = true;
+        for (to, counter, op) in [(1, 5, 0), (1, 7, 1), (1, 6, 2), (2, 4, 3), (2, 4, 3), (2, 8, 4)] {
+            available.handed((0, to), counter, Some(op));
+        }
+        assert_eq!([0, 1, 2, 3, 4].map(|op| available.may_be_forgotten(op)), [false, false, true, true, false]);
     }
 }

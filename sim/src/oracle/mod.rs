@@ -367,6 +367,9 @@ impl Oracles {
                 PhaseKind::Query => docket.enter(key, None, self.quorums.query_done(by, key, &summary, repliers)),
             },
             Seen::Keeps { node, bytes, bytes_max } => docket.enter(None, None, bytes.fit(node, bytes_max)),
+            Seen::Handed { from, to, counter } => {
+                self.available.handed((from, to), counter, self.answers.op_of(from, counter));
+            }
             Seen::Granted { node, home } => self.pace.granted(node, home),
             Seen::Brings { node, home, number, bytes } => {
                 docket.enter(None, None, self.pace.brings(node, home, number, bytes));

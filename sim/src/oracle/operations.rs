@@ -137,7 +137,7 @@ impl Oracles {
             let words = format!("others stood in for {hints} homes in a keyspace that is strict");
             docket.enter(key as usize, op, broken(Property::DurableAck, words));
         }
-        let may_be_unknown = || self.available.is_forgetful() || self.available.is_overtaken(key as usize, bound);
+        let may_be_unknown = || self.available.may_be_forgotten(op) || self.available.is_overtaken(key as usize, bound);
         if must_serve && calls == 1 && !(response.outcome == Outcome::Unknown && may_be_unknown()) {
             docket.enter(self.ops[op as usize].key as usize, op, Available::answered(node, &response.outcome));
         }

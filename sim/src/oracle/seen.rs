@@ -65,6 +65,8 @@ pub(crate) enum Seen<'a> {
     Withdrew { node: usize, counter: u64, version: Version },
     /// A phase of a register is complete, of that request of that node.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
+    /// A write that a node hands to another arrives there.
+    Handed { from: usize, to: usize, counter: u64 },
     /// A home lets a node bring what it has missed.
     Granted { node: usize, home: usize },
     /// That node brings one record, of so many bytes.

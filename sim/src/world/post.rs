@@ -8,7 +8,9 @@ use crate::deed::{Deed, brief, request_of};
 use crate::oracle::Seen;
 use bytes::{Bytes, BytesMut};
 use quorate_core::id::NodeId;
-use quorate_core::message::{Body, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route};
+use quorate_core::message::{
+    Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
+};
 use quorate_core::{Input, wire};
 use quorate_traces::FaultKind;
 
@@ -126,6 +128,9 @@ impl Hosts {
             Body::Hint(HintMessage::Grant { .. }) => cx.see(Seen::Granted { node: to, home: name.from as usize }),
             Body::Hint(HintMessage::Taken { number }) => {
                 cx.see(Seen::Signed { node: to, home: name.from as usize, number });
+            }
+            Body::Forward(ForwardMessage::Write { once, .. }) => {
+                cx.see(Seen::Handed { from: name.from as usize, to, counter: once.counter });
             }
             _ => {}
         }
