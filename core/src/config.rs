@@ -78,6 +78,9 @@ pub struct Config {
     /// From where a new life counts: boots, dots, requests and storage operations. 0, the default, unless a test wants to see
     /// in a short run what comes when a number needs another byte; at most 2^63. It stays what it was when the node began.
     pub counters_from: u64,
+    /// The same for epochs and terms: founders begin as if so many leaders had each committed an entry that changed nothing.
+    /// Equal on all of them.
+    pub epochs_from: u64,
 }
 
 impl Default for Config {
@@ -106,6 +109,7 @@ impl Default for Config {
             probe_interval: Duration::from_secs(1),
             local_health_max: 8,
             counters_from: 0,
+            epochs_from: 0,
         }
     }
 }
@@ -177,6 +181,9 @@ impl Config {
         }
         if self.counters_from > 1 << 63 {
             return Err(ConfigError::OutOfRange { field: "counters_from", range: "0 to 2^63" });
+        }
+        if self.epochs_from > 1 << 63 {
+            return Err(ConfigError::OutOfRange { field: "epochs_from", range: "0 to 2^63" });
         }
         if self.hint_bytes_max > 64 << 30 {
             return Err(ConfigError::OutOfRange { field: "hint_bytes_max", range: "0 to 64 GiB" });

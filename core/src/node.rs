@@ -131,16 +131,19 @@ impl Node {
         let (boot, counters_from) = (Boot(durable.boot.0 + 1), config.counters_from);
         let is_new = durable.boot == Boot(counters_from);
         let incarnation = record.incarnation;
-        // The same for all members, and not known outside.
-        let hash_seed = founding.fingerprint();
         // What boots have written that never counted is no promise, so peers need not remember it.
         let position = if durable.lineage.is_over() { recovered } else { durable.lineage.since };
+        let fingerprint = founding.fingerprint();
+        let mut cluster = ClusterState::recover(founding, durable.cluster.clone());
+        if record.stage != IdentityStage::Joining {
+            cluster.age(config.epochs_from);
+        }
         let mut shared = NodeState {
             me: record.me,
             sender: Sender { incarnation, boot, position },
             config,
-            fingerprint: founding.fingerprint(),
-            cluster: ClusterState::recover(founding, durable.cluster.clone()),
+            fingerprint,
+            cluster,
             accepted: BTreeMap::new(),
             stamps: Stamps::recover(durable.leases),
             walls: Walls::default(),
@@ -151,7 +154,8 @@ impl Node {
             rng: stream(seed, incarnation.0, boot.0),
             stores_issued: counters_from,
             store_bytes_waiting: 0,
-            hashes: Hashes::new(hash_seed, is_new),
+            // The seed is the same for all members, and not known outside.
+            hashes: Hashes::new(fingerprint, is_new),
             clearing: None,
             lost: BTreeMap::new(),
             first_ends: FirstEnds::default(),

@@ -106,6 +106,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
         },
         service: None,
         counters_from: 0,
+        epochs_from: 0,
     };
     Plan { scenario: "speed".to_owned(), shape, ops, faults, directives: Vec::new() }
 }

@@ -16,8 +16,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own marks: what becomes of machines, and notices that are rare.
-pub(crate) const OWN_MARKS: [&str; 17] = [
+pub(crate) const OWN_MARKS: [&str; 18] = [
     DECEIVED,
+    "host: rot has taken the end of a log unnoticed",
     "notice: ready",
     "notice: a peer was refused",
     "notice: a clock was refused",

@@ -285,6 +285,7 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     sessions::draw(&mut plan, &mut Stream::new(seed, Purpose::Sessions, 0));
     trouble::draw(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
     together::draw_chain(options, &mut plan, together);
+    together::draw_rotten_end(options, &mut plan, together);
     hints::cut(&mut plan, cuts);
     hints::fill_disks(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 2));
     load::draw(&mut plan, &mut Stream::new(seed, Purpose::Load, 0));

@@ -55,6 +55,9 @@ pub struct Shape {
     /// From where nodes and their logs count, as if they had served for years: at most 2^63.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub counters_from: u64,
+    /// The same for epochs and terms. Not with a service that tells each node of every change.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub epochs_from: u64,
 }
 
 /// What a configuration service does: it lets in whoever asks, and once replaces one home of every partition.

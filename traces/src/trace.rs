@@ -278,6 +278,11 @@ fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
         (clocks.iter().all(|clock| clock.drift_ppm > -1_000_000), "clocks.drift_ppm must be above -1000000"),
         (disk.flush_after_batches >= 1, "disk.flush_after_batches must be at least 1"),
         (shape.counters_from <= 1 << 63, "counters_from must be at most 2^63"),
+        (shape.epochs_from <= 1 << 63, "epochs_from must be at most 2^63"),
+        (
+            shape.epochs_from == 0 || shape.service.as_ref().is_none_or(|service| service.proposes),
+            "epochs_from needs a service that proposes, or none",
+        ),
         (phases.heal_at <= 86_400_000_000, "phases.heal_at must be within a day"),
     ];
     match facts.iter().find(|(holds, _)| !holds) {

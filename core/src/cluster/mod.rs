@@ -311,6 +311,14 @@ impl ClusterState {
         Self { base: Shared::new(Base { founding, groups, groups_of, has_regions, voters }), rows }
     }
 
+    /// See [`crate::config::Config::epochs_from`].
+    pub(crate) fn age(&mut self, terms: u64) {
+        let read = EntryId { term: Term(terms), epoch: Epoch(Self::FOUNDED.0 + terms) };
+        if self.epoch() < read.epoch {
+            self.learn(ClusterRow::Read(read));
+        }
+    }
+
     /// Who founded whom: what peers compare, and what never changes.
     pub fn founding(&self) -> &Founding {
         &self.base.founding

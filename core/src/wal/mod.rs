@@ -33,8 +33,8 @@
 //! may leave its pages looking clean); then a mark is written over whatever stands behind it. The mark is one sector:
 //! at every moment either the torn batch or the mark proves what came before.
 //!
-//! **What the log cannot see**: the loss of its newest whole segments together with every later mark. Peers that
-//! remember a node's durable position can.
+//! **What the log cannot see**: the loss of its newest batches, or whole segments, together with every later mark.
+//! Peers that remember a node's durable position can.
 //!
 //! State: the records not yet sealed, what the batch in flight covers, the segments held with the positions in them.
 //! Nothing here depends on a clock; salts are mixed from [`Options::salt`].

@@ -7,9 +7,7 @@ use quorate_traces::{LastReads, Latency, Plan, Scheduler, Shape};
 /// A stream of its own: a seed without any of it is what it would be without this file.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     if stream.one_in(6) {
-        // A little below the numbers at which one more byte, or one more bit than a careless type has, is needed.
-        let bits = stream.pick(&[8, 16, 16, 32, 32, 48, 63]);
-        plan.shape.counters_from = (1 << bits) - stream.decades(1, 100);
+        plan.shape.counters_from = near_a_limit(stream, 100);
     }
     let last_reads = stream.pick(&[LastReads::OneNode, LastReads::Nobody]);
     // Who fails on purpose does so in his own way, and what a new home lacks it is told by reads.
@@ -20,6 +18,16 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
             leave_it_to_reads(&mut plan.shape);
         }
     }
+    if stream.one_in(6) && plan.shape.service.as_ref().is_none_or(|service| service.proposes) {
+        // A run has few elections.
+        plan.shape.epochs_from = near_a_limit(stream, 10);
+    }
+}
+
+/// A little below the numbers at which one more byte, or one more bit than a careless type has, is needed.
+fn near_a_limit(stream: &mut Stream, within: u64) -> u64 {
+    let bits = stream.pick(&[8, 16, 16, 32, 32, 48, 63]);
+    (1 << bits) - stream.decades(1, within)
 }
 
 /// Homes do not compare themselves, and all of them answer a read in time.

@@ -51,8 +51,19 @@ pub(super) fn draw(seed: u64, options: &DrawOptions, stream: &mut Stream) -> Dra
     let last_reads = LastReads::default();
     let phases = Phases { heal_at, live_within, ask_twice: stream.one_in(4), last_reads, durability_void: false };
     let clocks = clocks(options, cluster.nodes, stream);
-    let shape =
-        Shape { seed, cluster, patience, net, disk, clocks, scheduler, phases, service: None, counters_from: 0 };
+    let shape = Shape {
+        seed,
+        cluster,
+        patience,
+        net,
+        disk,
+        clocks,
+        scheduler,
+        phases,
+        service: None,
+        counters_from: 0,
+        epochs_from: 0,
+    };
     Drawn { shape, work_from, work_to, trip, step, large_values, may_lie }
 }
 

@@ -1,5 +1,5 @@
-//! Drawing what seldom comes together by itself: records longer than a sector, several writers of one key at one moment, and
-//! a disk that fails one way after the other while its node is asked.
+//! Drawing what seldom comes together by itself: records longer than a sector, several writers of one key at one moment, a
+//! disk that fails one way after the other while its node is asked, and rot where a log ends.
 
 use super::{DrawOptions, put_in_order};
 use crate::rng::Stream;
@@ -80,5 +80,28 @@ pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut St
         at += stream.decades(100, 100_000);
     }
     plan.ops.iter_mut().filter(|op| op.at >= begin && stream.one_in(2)).for_each(|op| op.via = n);
+    plan.faults.sort_by_key(|record| record.at);
+}
+
+/// Rot takes the newest batch of a log, which then looks torn, and the process dies before it writes another. Only the mark
+/// behind it tells the difference; where that rots as well, only peers can.
+pub(super) fn draw_rotten_end(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    let rot = |record: &FaultRecord| match record.fault {
+        Fault::Rot { n, .. } => Some((record.at, n)),
+        _ => None,
+    };
+    // A node that is harmed anyway, so that no more copies are lost than the plan allows.
+    let Some((at, n)) = plan.faults.iter().find_map(rot) else { return };
+    if !stream.one_in(3) || !options.allows(FaultKind::Crash) {
+        return;
+    }
+    // Sectors are counted back from the mark.
+    for back in stream.below(2)..2 {
+        let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: stream.decades(1, 2_048) as u32 };
+        plan.faults.push(FaultRecord { at, fault });
+    }
+    let fault =
+        Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: stream.decades(100, 100_000) };
+    plan.faults.push(FaultRecord { at: (at + stream.decades(1, 20_000)).min(plan.shape.phases.heal_at), fault });
     plan.faults.sort_by_key(|record| record.at);
 }

@@ -333,6 +333,7 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     harm(cx, hosts, node);
     let bits = super::disk::SECTOR_BYTES * 8;
     if hosts.all[node].disk.flip(segment, at * bits + u64::from(bit) % bits) {
+        hosts.all[node].rotten += 1;
         cx.mattered(FaultKind::Rot);
     }
     true

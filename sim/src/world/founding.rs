@@ -37,7 +37,7 @@ pub(super) const MOVES_MAX: u16 = 4;
 
 /// The configuration of a plan's nodes.
 pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
-    let Shape { patience, disk, counters_from, .. } = shape;
+    let Shape { patience, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
     let config = Config {
         request_timeout: micros(patience.request),
@@ -64,6 +64,7 @@ pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
         // Half of what the log takes: the rest is for the names of those who wrote.
         record_bytes_max: disk.batch_bytes_max / 4,
         counters_from: *counters_from,
+        epochs_from: *epochs_from,
     };
     config.checked().map_err(|error| format!("the plan's patience cannot be: {error}"))
 }

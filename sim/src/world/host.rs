@@ -44,6 +44,9 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
     pub(crate) harmed: bool,
+    /// How many bits of its log have rotted, and how far that log was durable when its last process died.
+    pub(crate) rotten: u32,
+    pub(crate) synced: LogPosition,
     /// The life that its peers know it by.
     pub(crate) incarnation: Incarnation,
     /// How often in a row its store could not be opened.
@@ -150,6 +153,8 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             harmed: false,
+            rotten: 0,
+            synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
             open_failures: 0,
             was_member: false,
@@ -263,6 +268,12 @@ impl Host {
         Ok((start, opened.lost))
     }
 
+    /// Whether rot has taken the end of the log on which this process began. One bit cannot do that unnoticed. Two can: in the
+    /// newest batch, and in the mark that tells it from a torn one.
+    pub(crate) fn has_rotted_back(&self) -> bool {
+        self.rotten > 1 && self.running().is_some_and(|running| running.store.synced() < self.synced)
+    }
+
     /// Whether each input takes it time.
     pub(crate) fn is_slow(&self) -> bool {
         self.slow_inputs.0 > 0
@@ -281,6 +292,7 @@ impl Host {
     /// The process dies. What was not synced survives as `fate` says, the tree as its stream says.
     pub(crate) fn die(&mut self, fate: DiskFate) {
         let Process::Up(running) = &mut self.process else { return };
+        self.synced = running.store.synced();
         let mut tree = std::mem::take(running.store.tree_mut());
         let stream = &mut self.stream;
         let kept = match fate {
@@ -305,7 +317,7 @@ impl Host {
     /// The disk is replaced by an empty one. Only while down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
-        self.open_failures = 0;
+        (self.open_failures, self.rotten) = (0, 0);
         self.process = Process::Down { tree: SimTree::default() };
     }
 

@@ -67,9 +67,10 @@ impl Flying {
     }
 }
 
-/// Whether an older copy of a disk is put back as if it were the disk.
-fn is_unmarked(record: &FaultRecord) -> bool {
-    matches!(record.fault, Fault::Restore { marked: false, .. })
+/// Whether a node may start on an earlier state of its disk and see nothing wrong with it.
+fn may_fall_back(faults: &[FaultRecord]) -> bool {
+    let rots = faults.iter().filter(|record| matches!(record.fault, Fault::Rot { .. }));
+    rots.count() > 1 || faults.iter().any(|record| matches!(record.fault, Fault::Restore { marked: false, .. }))
 }
 
 impl Hosts {
@@ -86,7 +87,7 @@ impl Hosts {
             flying: Flying::default(),
             asked: None,
             same_at_rest: None,
-            witnesses: cx.plan.faults.iter().any(is_unmarked).then(Witnesses::default),
+            witnesses: may_fall_back(&cx.plan.faults).then(Witnesses::default),
             deliveries: 0,
             sent: Sent::default(),
             healed: (0, Sent::default()),
@@ -177,7 +178,7 @@ impl Hosts {
 
     /// Whether nodes decide on changes themselves, though nobody may lead them just now.
     pub(crate) fn elect(&self) -> bool {
-        self.all.iter().filter_map(Host::running).any(|running| running.node.leader().0 > Term(0))
+        self.all.iter().filter_map(Host::running).any(|running| running.node.leader().0 > Term(self.config.epochs_from))
     }
 
     /// Whether all founders have counted at least once: before that, harm to a disk would stop the founding for good.

@@ -253,6 +253,11 @@ impl Hosts {
         if self.all[node].disk.has_broken_its_word() {
             cx.deceived(node);
         }
+        if start == Start::Recovered && self.all[node].has_rotted_back() {
+            cx.mark("host: rot has taken the end of a log unnoticed");
+            self.witnesses.iter_mut().for_each(|witnesses| witnesses.put_back(node));
+            cx.see(Seen::Replaced { node, is_empty: false });
+        }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(witnesses) = &mut self.witnesses {
             witnesses.started(node, self.all.len(), sender);

@@ -5,6 +5,8 @@
 //! once a majority, itself included, knows of nothing that it has lost. So a copy can deceive a cluster only where that many
 //! may have forgotten, or never knew. Then nothing is demanded any more that leans on disks; anywhere else everything is.
 //!
+//! A log whose newest batch has rotted together with the mark behind it is such a copy as well.
+//!
 //! What somebody remembers follows here from what was delivered, not from what he says.
 
 use quorate_core::id::{Boot, Incarnation, LogPosition};
@@ -12,7 +14,7 @@ use quorate_core::message::Sender;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module's page. Kept for plans alone in which such a copy is put back.
+/// See the module's page. Kept for plans alone in which there may be such a copy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Witnesses {
     /// What a node knows of another: who, and of whom.
