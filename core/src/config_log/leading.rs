@@ -294,6 +294,14 @@ impl ConfigLog {
         node == cx.shared.me || accepted.contains_key(&node) && liveness.does_its_work(node) && is_heard
     }
 
+    /// Whether a member is there and, if it votes, has the newest entry. One that has just died still passes for being there: whoever
+    /// lets another voter go on its word leaves a committee that can never decide again.
+    fn keeps_up(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let Role::Leader(Led { voters, .. }) = &self.role else { return false };
+        let lags = voters.get(&node).is_some_and(|led| led.has < self.book.last().epoch);
+        self.is_there(cx, node) && !(lags && self.is_voter(cx.shared, node))
+    }
+
     /// Asks another voter to lead, if there is one who could as well as this node: it has all entries, is there, and stays.
     pub(crate) fn hand_over(&mut self, cx: &mut Context<'_>) -> bool {
         let Role::Leader(Led { voters, .. }) = &self.role else { return false };
@@ -325,7 +333,7 @@ impl ConfigLog {
         }
         let most = usize::from(cx.shared.config.voters_max);
         let epoch = cx.shared.cluster.epoch();
-        if let Some(all) = cx.shared.cluster.next_voters(most, me, |node| self.is_there(cx, node)) {
+        if let Some(all) = cx.shared.cluster.next_voters(most, me, |node| self.keeps_up(cx, node)) {
             sometimes!(cx, "leading: a voter comes or goes");
             return self.append(cx, epoch, Change::Voters(all));
         }
