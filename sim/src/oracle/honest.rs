@@ -5,6 +5,7 @@
 
 use super::judgement::{Judgement, Property, broken, node_name};
 use quorate_core::effect::BlankReason;
+use quorate_core::id::LogPosition;
 use quorate_core::message::IdentityRefusal;
 use quorate_core::wal;
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,12 @@ impl Honest {
         Ok(())
     }
 
+    pub(crate) fn shortened(node: usize, synced: LogPosition, recovered: LogPosition) -> Judgement {
+        let name = node_name(node);
+        let words = format!("the log of {name} was durable up to {synced}, ends at {recovered}, and reports no loss");
+        broken(Property::HonestLog, words)
+    }
+
     pub(crate) fn not_opened(&self, node: usize, why: &str) -> Judgement {
         if self.is_harmed(node) {
             return Ok(());
@@ -101,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_told_until_something_else_is_done_to_the_disk() {
-        let lost = [wal::Lost { first: quorate_core::id::LogPosition(1), last: None, label: None }];
+        let lost = [wal::Lost { first: LogPosition(1), last: None, label: None }];
         let mut honest = Honest::new(1, 1);
         assert!(honest.started(0, &lost).is_err(), "nothing was done to it");
         honest.harmed(0);

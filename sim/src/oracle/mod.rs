@@ -424,6 +424,9 @@ impl Oracles {
                 docket.enter(None, None, self.honest.started(node, lost));
                 self.started(node, recovered);
             }
+            Seen::Shortened { node, synced, recovered } => {
+                docket.enter(None, None, Honest::shortened(node, synced, recovered));
+            }
             Seen::Recovered { node, key, held } => {
                 let harmed = self.honest.is_harmed(node);
                 docket.enter(key, None, self.durable.recovered(node, key, held, harmed));

@@ -7,7 +7,7 @@ use crate::history::OpRecord;
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
 use quorate_core::effect::{BlankReason, ClientResponse, Outcome, PhaseKind};
-use quorate_core::id::{Boot, EntryId, GroupId, Incarnation, PartitionId, RequestId, Term};
+use quorate_core::id::{Boot, EntryId, GroupId, Incarnation, LogPosition, PartitionId, RequestId, Term};
 use quorate_core::keyspace::Need;
 use quorate_core::message::ConfigLogMessage;
 use quorate_core::presence::Rumour;
@@ -113,6 +113,8 @@ pub(crate) enum Seen<'a> {
     Replaced { node: usize, is_empty: bool },
     /// A process began; what its log calls lost, and whether it goes on with what its disk held.
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
+    /// A log that reports no loss ends before what it had called durable, and nothing excuses that.
+    Shortened { node: usize, synced: LogPosition, recovered: LogPosition },
     /// What the disk of a node that has recovered holds of a key.
     Recovered { node: usize, key: usize, held: &'a Summary },
     /// A store cannot be opened.

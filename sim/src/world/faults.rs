@@ -9,7 +9,7 @@ use crate::audit::InProgress;
 use crate::oracle::Seen;
 use bytes::Bytes;
 use quorate_core::Input;
-use quorate_core::id::{GroupId, NodeId, PartitionId};
+use quorate_core::id::{GroupId, LogPosition, NodeId, PartitionId};
 use quorate_core::row::{Row, RowKind, RowRange};
 use quorate_core::wal::{Disk, DiskError};
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
@@ -306,6 +306,7 @@ pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) 
 fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u32, down: u64) {
     harm(cx, hosts, node);
     hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
+    hosts.all[node].synced = LogPosition::ZERO;
     let disk = &mut hosts.all[node].disk;
     let files = disk.list().unwrap_or_default();
     let Some(&segment) = files.get((file % files.len().max(1) as u64) as usize) else { return };

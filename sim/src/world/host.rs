@@ -44,8 +44,9 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
     pub(crate) harmed: bool,
-    /// How many bits of its log have rotted, and how far that log was durable when its last process died.
+    /// How many bits of its log have rotted.
     pub(crate) rotten: u32,
+    /// How far that log was durable when its last process died; zero once its files were cut or replaced.
     pub(crate) synced: LogPosition,
     /// The life that its peers know it by.
     pub(crate) incarnation: Incarnation,
@@ -268,10 +269,10 @@ impl Host {
         Ok((start, opened.lost))
     }
 
-    /// Whether rot has taken the end of the log on which this process began. One bit cannot do that unnoticed. Two can: in the
-    /// newest batch, and in the mark that tells it from a torn one.
-    pub(crate) fn has_rotted_back(&self) -> bool {
-        self.rotten > 1 && self.running().is_some_and(|running| running.store.synced() < self.synced)
+    /// Up to where its log was durable and up to where it reaches now, if this process began on less than the last one left.
+    pub(crate) fn fallen_back(&self) -> Option<(LogPosition, LogPosition)> {
+        let recovered = self.running()?.store.synced();
+        (recovered < self.synced).then_some((self.synced, recovered))
     }
 
     /// Whether each input takes it time.
@@ -317,7 +318,7 @@ impl Host {
     /// The disk is replaced by an empty one. Only while down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
-        (self.open_failures, self.rotten) = (0, 0);
+        (self.open_failures, self.rotten, self.synced) = (0, 0, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }
 
@@ -330,6 +331,7 @@ impl Host {
             self.wipe();
         } else {
             self.disk.restore(&disk);
+            self.synced = LogPosition::ZERO;
             self.process = Process::Down { tree };
         }
         true

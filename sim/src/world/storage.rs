@@ -252,11 +252,8 @@ impl Hosts {
     fn started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost]) {
         if self.all[node].disk.has_broken_its_word() {
             cx.deceived(node);
-        }
-        if start == Start::Recovered && self.all[node].has_rotted_back() {
-            cx.mark("host: rot has taken the end of a log unnoticed");
-            self.witnesses.iter_mut().for_each(|witnesses| witnesses.put_back(node));
-            cx.see(Seen::Replaced { node, is_empty: false });
+        } else if start == Start::Recovered {
+            self.compare_log(cx, node);
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(witnesses) = &mut self.witnesses {
@@ -274,6 +271,18 @@ impl Hosts {
         cx.said.push(Said::Started { node: node as u32 });
         // The first tick starts the boot.
         self.feed(cx, node, Input::Tick);
+    }
+
+    /// A log that reports no loss reaches as far as it was durable. One bit of rot is no excuse. Two may be: in the newest batch,
+    /// and in the mark that tells it from a torn one. Then the disk is an older copy of itself.
+    fn compare_log(&mut self, cx: &mut Context, node: usize) {
+        let Some((synced, recovered)) = self.all[node].fallen_back() else { return };
+        if self.all[node].rotten < 2 {
+            return cx.see(Seen::Shortened { node, synced, recovered });
+        }
+        cx.mark("host: rot has taken the end of a log unnoticed");
+        self.witnesses.iter_mut().for_each(|witnesses| witnesses.put_back(node));
+        cx.see(Seen::Replaced { node, is_empty: false });
     }
 
     /// What was on disk before is there again.
