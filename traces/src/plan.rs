@@ -362,7 +362,8 @@ impl LastReads {
 pub struct Phases {
     /// When everything is healed: until then only safety is demanded.
     pub heal_at: u64,
-    /// Within so long after healing the cluster must serve, and have converged. `None`: safety only.
+    /// Within so long after healing, or after the last planned operation has ended if that is later, the cluster must serve, and
+    /// have converged. `None`: safety only.
     pub live_within: Option<u64>,
     /// On every link the first question of each last read is lost: whoever is silent must be asked again.
     #[serde(default, skip_serializing_if = "is_false")]

@@ -45,7 +45,7 @@ pub(super) fn draw(seed: u64, options: &DrawOptions, stream: &mut Stream) -> Dra
     let heal_at = work_to + stream.decades(MS, 300 * MS);
     let is_allowed = [FaultKind::Lying, FaultKind::Misdirect].iter().any(|&kind| options.allows(kind));
     let may_lie = is_allowed && options.scenario != Scenario::UnsafeQuorum && stream.one_in(12);
-    // A client asks once its last answer is there, so more operations than are drawn need more time after healing too.
+    // More operations than are drawn leave more to be brought after healing.
     let hundreds = u64::from(options.ops.unwrap_or(0)).div_ceil(100).max(1);
     let live_within = (options.scenario != Scenario::Unlimited).then_some(hundreds * 120 * SECOND);
     let last_reads = LastReads::default();

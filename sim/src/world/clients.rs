@@ -41,6 +41,8 @@ pub(crate) struct Clients {
     #[serde(with = "crate::as_json")]
     ops: Arc<Vec<Op>>,
     planned: u32,
+    /// When one of the plan has last ended.
+    pub(crate) last_planned_end: u64,
     /// The number of the next operation that is not in the plan.
     next_number: u32,
     /// For each operation the number of its key.
@@ -119,6 +121,7 @@ impl Clients {
             patience: plan.shape.patience.clone(),
             ops: Arc::new(plan.ops.clone()),
             planned: plan.ops.len() as u32,
+            last_planned_end: 0,
             next_number: plan.ops.iter().map(|op| op.op).max().unwrap_or(0) + 1,
             op_keys: plan.ops.iter().map(|op| cx.keys.number(&op.key.0) as u32).collect(),
             progress: Table::of(Progress::default(), plan.ops.len()),
@@ -494,6 +497,9 @@ impl Clients {
         let values = progress.values.clone();
         progress.ret = (ending != Ending::Unknown).then_some(cx.now);
         progress.outstanding.clear();
+        if op < self.planned {
+            self.last_planned_end = cx.now;
+        }
         let (facts, is_read) = (&cx.keys[key as usize], self.ops[op as usize].what == Do::Get);
         // A token says what it means itself only where no version can.
         let tells = |(version, context): &(Version, CausalContext)| match facts.versions {

@@ -42,6 +42,8 @@ pub(crate) struct Hosts {
     pub(crate) sent: Sent,
     /// When everything was healed, and what had been sent by then.
     pub(crate) healed: (u64, Sent),
+    /// When the last message arrives that was sent before then: so long a fault may outlast its end.
+    pub(crate) held_until: u64,
     /// Empty between two inputs.
     #[serde(skip)]
     pub(crate) effects: Effects,
@@ -91,6 +93,7 @@ impl Hosts {
             deliveries: 0,
             sent: Sent::default(),
             healed: (0, Sent::default()),
+            held_until: 0,
             effects: Effects::default(),
             lets_in: shape.service.is_some(),
             recording: None,

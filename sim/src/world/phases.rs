@@ -114,6 +114,10 @@ impl Phase {
     pub(crate) fn probe(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service) {
         match std::mem::take(self) {
             Self::Healed { deadline } => {
+                // Clients ask one thing after the other, and each may rightly take until its timeout: that time is not the cluster's.
+                let anew =
+                    cx.plan.shape.phases.live_within.map(|within| clients.last_planned_end.saturating_add(within));
+                let deadline = deadline.max(anew.unwrap_or(0));
                 if is_ready(cx, clients, hosts) && service.is_done(hosts) {
                     judge_hints(cx, hosts, service);
                     *self = Self::Repairing { deadline };
@@ -188,12 +192,13 @@ impl Phase {
             }
             Self::Resting { deadline, until, before, epoch } if cx.now >= until => {
                 let (span, sent) = (cx.now + REST - until, hosts.sent.since(before));
-                // Partitions that move are something to do.
-                if latest_epoch(hosts) == epoch {
+                // Partitions that move are something to do, and so are messages that a fault has held back.
+                let healed = (until - REST).checked_sub(hosts.healed.0.max(hosts.held_until));
+                if let Some(healed) = healed.filter(|_| latest_epoch(hosts) == epoch) {
                     // Whoever joined last may have just been let in.
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty();
                     let refilled = has_joined || LOSES_COPIES.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
-                    cx.see(Seen::Rested { span, healed: until - REST - hosts.healed.0, sent, refilled });
+                    cx.see(Seen::Rested { span, healed, sent, refilled });
                 }
                 *self = Self::Tidying { deadline, since: until - REST };
             }

@@ -7,7 +7,8 @@ use super::network::{Fate, Name, kind_of};
 use crate::deed::{Deed, brief, request_of};
 use crate::oracle::Seen;
 use bytes::{Bytes, BytesMut};
-use quorate_core::id::NodeId;
+use quorate_core::cluster::ClusterState;
+use quorate_core::id::{Epoch, NodeId};
 use quorate_core::message::{
     Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
 };
@@ -36,7 +37,8 @@ impl Hosts {
                 witnesses.introduced(sender.incarnation, *nonce);
             }
             (Some(witnesses), Body::Identity(IdentityMessage::Known { boot, nonce })) => {
-                witnesses.accepts(node, to as usize, (*boot, *nonce));
+                let read = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
+                witnesses.accepts((node, read), to as usize, (*boot, *nonce));
             }
             _ => {}
         }
@@ -72,6 +74,9 @@ impl Hosts {
     /// A message is on its way, as its fate says: once, twice, damaged, or not at all.
     pub(super) fn launch(&mut self, cx: &mut Context, name: Name, fate: Fate, bytes: Bytes, background: bool) {
         let to = name.to as usize;
+        if cx.now < cx.plan.shape.phases.heal_at {
+            self.held_until = self.held_until.max(fate.first.max(fate.second).unwrap_or(0));
+        }
         if let Some(at) = fate.second {
             *self.flying.of(background) += 1;
             let bytes = bytes.clone();

@@ -336,7 +336,9 @@ impl Hosts {
         let has_left = |id: &u32| cluster.member_row(NodeId(*id)).is_some_and(|row| !row.is_member());
         let members = self.all.len() - (1..=self.all.len() as u32).filter(has_left).count();
         let counted = self.witnesses.as_mut().and_then(|witnesses| witnesses.counts(node, sender.incarnation));
-        if let Some(vouchers) = counted {
+        if let Some((vouchers, told)) = counted {
+            // Nor is a member of which neither it nor any of those who accepted it has heard.
+            let members = if cluster.epoch() >= told { members.min(cluster.members_len()) } else { members };
             if 2 * (vouchers + 1) > members {
                 cx.deceived(node);
             } else {

@@ -9,7 +9,7 @@
 //!
 //! What somebody remembers follows here from what was delivered, not from what he says.
 
-use quorate_core::id::{Boot, Incarnation, LogPosition};
+use quorate_core::id::{Boot, Epoch, Incarnation, LogPosition};
 use quorate_core::message::Sender;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +44,8 @@ struct Suspect {
     start: Option<(LogPosition, Boot)>,
     /// Who may have forgotten more than that, at some time since.
     vouchers: BTreeSet<usize>,
+    /// How many changes of the cluster were known to any of those who have accepted it since.
+    told: Epoch,
 }
 
 impl Witnesses {
@@ -95,8 +97,12 @@ impl Witnesses {
         self.introduced.insert(nonce, life);
     }
 
-    /// A node tells another that it knows that boot of it, which may have begun another life since.
-    pub(crate) fn accepts(&mut self, node: usize, of: usize, (boot, nonce): (Boot, u64)) {
+    /// A node that has read the changes up to `read` tells another that it knows that boot of it, which may have begun another
+    /// life since.
+    pub(crate) fn accepts(&mut self, (node, read): (usize, Epoch), of: usize, (boot, nonce): (Boot, u64)) {
+        if let Some(suspect) = self.suspects.get_mut(&of) {
+            suspect.told = suspect.told.max(read);
+        }
         let Some(&life) = self.introduced.get(&nonce) else { return };
         let known = self.known.entry((node, of)).or_default();
         if known.life != life {
@@ -114,9 +120,10 @@ impl Witnesses {
         }
     }
 
-    /// A node counts from now on. Tells how many others may have forgotten what a copy of its disk has lost, if it is on one.
-    pub(crate) fn counts(&mut self, node: usize, life: Incarnation) -> Option<usize> {
+    /// A node counts from now on. If it is on a copy of its disk, tells how many others may have forgotten what that has lost,
+    /// and up to which change it can know the cluster from them.
+    pub(crate) fn counts(&mut self, node: usize, life: Incarnation) -> Option<(usize, Epoch)> {
         self.lives.insert(node, life);
-        Some(self.suspects.remove(&node)?.vouchers.len())
+        self.suspects.remove(&node).map(|suspect| (suspect.vouchers.len(), suspect.told))
     }
 }
