@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::durable::{Fact, KnownPeer};
 use crate::effect::IdentityNotice;
 use crate::id::{Epoch, Incarnation, LogPosition, NodeId, Owner};
-use crate::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, Message};
+use crate::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
 use crate::reach::{marks, sometimes};
 use alloc::collections::VecDeque;
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,11 @@ impl Identity {
             let is_heard = is_there && is_current(&cx.shared.cluster, from, message.sender.incarnation);
             if is_heard {
                 cx.observe(from, message.clock);
+            }
+            // Whoever was known to an earlier boot may take that for ours, and have nothing else to say for ever.
+            let asks = matches!(message.body, Body::Membership(MembershipMessage::Ping { .. }));
+            if is_heard && asks && self.standing == Standing::Member {
+                cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
             }
             return is_heard;
         }
