@@ -12,7 +12,7 @@ use crate::version::{Hlc, Minted, Put, Record, Summary};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// A storage operation. Operations take effect in the order in which they were asked for.
@@ -340,21 +340,19 @@ pub struct Lacking {
 impl Lacking {
     /// The name of a fact about it.
     fn name(self, fact: &[u8]) -> Bytes {
-        let mut name = BytesMut::from(fact);
-        name.put_u32(self.home.0);
-        name.put_u8(self.group.0);
-        name.put_u16(self.partition.0);
-        name.freeze()
+        let (home, partition) = (self.home.0.to_be_bytes(), self.partition.0.to_be_bytes());
+        [fact, &home, &[self.group.0], &partition].concat().into()
     }
 }
 
-/// Most facts are shorter, so that writing them down takes its room once.
+/// Most facts are shorter, and are written down on the stack.
 const FACT_BYTES: usize = 256;
 
 impl Fact {
     /// The row that it stands in: a later fact about the same thing stands there instead.
     pub fn row(&self) -> Row {
         let name = |name: &'static [u8]| Bytes::from_static(name);
+        let numbered = |name: &[u8], node: NodeId| Bytes::from([name, &node.0.to_be_bytes()].concat());
         if let Self::Entry { epoch, .. } = self {
             return Self::entry_row(*epoch);
         }
@@ -365,19 +363,11 @@ impl Fact {
             Self::Boot(_) => name(b"boot"),
             Self::Lineage(_) => name(b"lineage"),
             Self::Leases(_) => name(b"leases"),
-            Self::Peer { peer, .. } => {
-                let mut key = BytesMut::from(&b"peer"[..]);
-                key.put_u32(peer.0);
-                key.freeze()
-            }
+            Self::Peer { peer, .. } => numbered(b"peer", *peer),
             Self::Cluster(row) => row.name(),
             Self::Hints { of, .. } => of.name(b"hints"),
             Self::HintBytes { of, .. } => of.name(b"room"),
-            Self::HintsSince { home, .. } => {
-                let mut key = BytesMut::from(&b"since"[..]);
-                key.put_u32(home.0);
-                key.freeze()
-            }
+            Self::HintsSince { home, .. } => numbered(b"since", *home),
         })
     }
 
@@ -396,8 +386,10 @@ impl Fact {
 
     /// What its row holds.
     pub fn encode(&self) -> Bytes {
-        let bytes = postcard::to_extend(self, Vec::with_capacity(FACT_BYTES)).expect("a fact is plain data");
-        Bytes::copy_from_slice(&bytes)
+        match postcard::to_slice(self, &mut [0; FACT_BYTES]) {
+            Ok(bytes) => Bytes::copy_from_slice(bytes),
+            Err(_) => postcard::to_allocvec(self).expect("a fact is plain data").into(),
+        }
     }
 
     /// The fact of a row; `None` for bytes that no fact has.

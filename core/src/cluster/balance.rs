@@ -143,6 +143,11 @@ impl ClusterState {
                 candidates.entry(home.node).and_modify(|candidate| candidate.load += 1);
             }
         }
+        // Nearly always nobody has anything to give, and no partition has to be looked at again.
+        let Some(least) = candidates.values().filter(|one| one.takes()).map(|one| one.load).min() else { return };
+        if !candidates.values().any(|one| one.load > 0 && one.leaves || one.load >= least + 2) {
+            return;
+        }
         // What can be given to whoever has least need not be given to anybody else first.
         let before = steps.len();
         for to_the_least in [true, false] {

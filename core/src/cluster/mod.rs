@@ -36,7 +36,7 @@ use crate::shared::Shared;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
@@ -201,12 +201,10 @@ impl ClusterRow {
             Self::Voters(_) => (&b"voters"[..], 0),
             Self::Replaced(node, _) => (&b"replaced"[..], node.0),
         };
-        let mut name = BytesMut::from(kind);
-        name.put_u32(number);
-        if let Self::Replaced(_, incarnation) = self {
-            name.put_u64(incarnation.0);
+        match self {
+            Self::Replaced(_, life) => [kind, &number.to_be_bytes(), &life.0.to_be_bytes()].concat().into(),
+            _ => [kind, &number.to_be_bytes()].concat().into(),
         }
-        name.freeze()
     }
 
     /// Whether it says more than another about the same.
@@ -371,8 +369,12 @@ impl ClusterState {
 
     /// How many members there are.
     pub fn members_len(&self) -> usize {
-        // The common case costs nothing: no member ever came or left.
-        if self.rows.members.is_empty() { self.base.founding.members().len() } else { self.members().count() }
+        // Asked after every input. A founder that has a row counts by that.
+        let founding = &self.base.founding;
+        let count = |count: usize, (node, row): (&NodeId, &MemberRow)| {
+            count + usize::from(row.is_member()) - usize::from(founding.names(*node))
+        };
+        self.rows.members.iter().fold(founding.members().len(), count)
     }
 
     /// What the changes say of a member; `None` for a founder in its first life.

@@ -52,7 +52,8 @@ impl Standing {
 impl Changes {
     /// Makes them a batch that stands for `applied`, and begins anew.
     pub(super) fn take(&mut self, applied: LogPosition) -> TreeBatch {
-        TreeBatch { rows: core::mem::take(&mut self.rows), applied, keys_more: core::mem::take(&mut self.keys_more) }
+        let rows = core::mem::take(&mut self.rows).into_iter().collect();
+        TreeBatch { rows, applied, keys_more: core::mem::take(&mut self.keys_more) }
     }
 
     /// The rare branches taken since this was asked last.

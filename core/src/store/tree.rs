@@ -3,7 +3,6 @@
 use crate::durable::{LostRows, StoreError, WrittenOff};
 use crate::id::LogPosition;
 use crate::row::{Row, RowRange, RowValue};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -52,8 +51,8 @@ pub trait Tree {
 /// One atomic step of the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeBatch {
-    /// What rows hold from now on; nothing where they are taken away.
-    pub rows: BTreeMap<Row, Option<RowValue>>,
+    /// What rows hold from now on, each once and in order; nothing where they are taken away.
+    pub rows: Vec<(Row, Option<RowValue>)>,
     /// The position that the tree stands for with this batch.
     pub applied: LogPosition,
     /// How many more keys have a value than before; less than nothing where deletions prevail.

@@ -18,6 +18,7 @@ use quorate_core::shared::Shared;
 use quorate_core::store::{MapTree, Piece, Tree, TreeBatch};
 use quorate_core::version::Record;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A map with a memory of what a crash may take back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,20 +170,19 @@ impl Tree for SimTree {
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        let mut batch = TreeBatch { applied: at, ..TreeBatch::default() };
+        let mut lost = BTreeSet::new();
         for kind in RowKind::ALL {
             for &(group, partition) in &off.partitions {
                 let range = RowRange { kind, group, partition };
                 let rows = self.live.rows(range).map(|(key, _)| range.row(key.clone()));
-                batch.rows.extend(rows.filter(|row| self.is_damaged(row)).map(|row| (row, None)));
+                lost.extend(rows.filter(|row| self.is_damaged(row)));
             }
         }
         let has_value =
             |row: &&Row| self.live.value(row).and_then(RowValue::record).is_some_and(|held| !held.is_deleted());
-        batch.keys_more =
-            -(batch.rows.keys().filter(|row| row.range.kind == RowKind::Data).filter(has_value).count() as i64);
+        let keys_more = -(lost.iter().filter(|row| row.range.kind == RowKind::Data).filter(has_value).count() as i64);
         self.written_off.push((at, off.clone()));
-        self.apply(batch)
+        self.apply(TreeBatch { rows: lost.into_iter().map(|row| (row, None)).collect(), applied: at, keys_more })
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
         if at.is_multiple_of(2) {
             rows.insert(row("a"), None);
         }
-        TreeBatch { rows, applied: LogPosition(at), keys_more: 0 }
+        TreeBatch { rows: rows.into_iter().collect(), applied: LogPosition(at), keys_more: 0 }
     }
 
     #[test]
