@@ -223,6 +223,10 @@ pub enum Fault {
         sector: u64,
         /// Which bit of it.
         bit: u32,
+        /// The process dies at that very moment, and stays down for so long. Rot waits until a log is idle, so no crash at a
+        /// time of its own could follow it closely.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        down: Option<u64>,
     },
     /// A write lands elsewhere, or a read at the next start looks elsewhere.
     Misdirect {

@@ -83,25 +83,27 @@ pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut St
     plan.faults.sort_by_key(|record| record.at);
 }
 
-/// Rot takes the newest batch of a log, which then looks torn, and the process dies before it writes another. Only the mark
-/// behind it tells the difference; where that rots as well, only peers can.
+/// Rot is found by the next start, unless the log has given up what it took: so the process dies of it at once. And it may take the
+/// newest batch, which then looks torn. Only the mark behind it tells the difference; where that rots as well, only peers can.
 pub(super) fn draw_rotten_end(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
-    let rot = |record: &FaultRecord| match record.fault {
-        Fault::Rot { n, .. } => Some((record.at, n)),
-        _ => None,
-    };
     // A node that is harmed anyway, so that no more copies are lost than the plan allows.
-    let Some((at, n)) = plan.faults.iter().find_map(rot) else { return };
-    if !stream.one_in(3) || !options.allows(FaultKind::Crash) {
-        return;
+    let planned = plan.faults.iter_mut().find_map(|record| match &mut record.fault {
+        Fault::Rot { n, down, .. } => Some((record.at, *n, down)),
+        _ => None,
+    });
+    let Some((at, n, planned_down)) = planned.filter(|_| options.allows(FaultKind::Crash)) else { return };
+    let down = Some(stream.decades(100, 100_000));
+    let way = stream.below(6);
+    // Sectors are counted back from the mark. The first 384 bits are a header; a short record stands within the next 640.
+    let mut rot = |back: u64, bits: u64, down: Option<u64>| {
+        let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: stream.below(bits) as u32, down };
+        FaultRecord { at: (at + back).min(plan.shape.phases.heal_at), fault }
+    };
+    match way {
+        0 | 1 => {}
+        2 | 3 => *planned_down = down,
+        4 => plan.faults.push(rot(1, 1_024, down)),
+        _ => plan.faults.extend([rot(0, 384, None), rot(1, 1_024, down)]),
     }
-    // Sectors are counted back from the mark.
-    for back in stream.below(2)..2 {
-        let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: stream.decades(1, 2_048) as u32 };
-        plan.faults.push(FaultRecord { at, fault });
-    }
-    let fault =
-        Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: stream.decades(100, 100_000) };
-    plan.faults.push(FaultRecord { at: (at + stream.decades(1, 20_000)).min(plan.shape.phases.heal_at), fault });
     plan.faults.sort_by_key(|record| record.at);
 }

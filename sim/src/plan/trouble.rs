@@ -244,11 +244,11 @@ fn fault(kind: FaultKind, at: u64, field: &Field, drawn: &Drawn, stream: &mut St
         FaultKind::SlowDisk => Fault::SlowDisk { n, by: stream.decades(100, SECOND), until },
         FaultKind::Rot => {
             // What was written last is what is still needed of a log.
-            let newest = if stream.one_in(2) { Fault::FROM_THE_NEWEST } else { 0 };
-            let sector = newest + stream.decades(1, MILLION) - 1;
+            let (from, reach) = if stream.one_in(2) { (Fault::FROM_THE_NEWEST, 32) } else { (0, MILLION) };
+            let sector = from + stream.decades(1, reach) - 1;
             // The header of a batch stands at the beginning of a sector, and a short record right behind it.
             let bits = stream.pick(&[512, 1_024, 4_096]);
-            Fault::Rot { n: field.victim(stream)?, sector, bit: stream.below(bits) as u32 }
+            Fault::Rot { n: field.victim(stream)?, sector, bit: stream.below(bits) as u32, down: None }
         }
         FaultKind::TreeRot => {
             let (first, more) = (stream.below(MILLION) as u32, stream.decades(1, 100) as u32 - 1);

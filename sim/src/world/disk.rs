@@ -89,6 +89,7 @@ pub struct SimDisk {
     struck: Vec<Fault>,
     /// What it had called durable is not there, and nothing shows that.
     has_broken_its_word: bool,
+    written_last: Option<(SegmentId, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +151,7 @@ impl SimDisk {
             armed: Vec::new(),
             struck: Vec::new(),
             has_broken_its_word: false,
+            written_last: None,
         }
     }
 
@@ -232,6 +234,16 @@ impl SimDisk {
         })
     }
 
+    /// The sector at which the latest write was meant to end.
+    pub fn written_last(&self) -> Option<(SegmentId, u64)> {
+        self.written_last
+    }
+
+    /// What a sector holds, to somebody whom no fault strikes; nothing if there is no such segment.
+    pub fn sector(&self, segment: SegmentId, sector: u64) -> &[u8] {
+        self.segment(segment).map_or(&[], |segment| segment.sector(sector))
+    }
+
     /// A bit at rest turns, counted from the start of the segment. False if there is no such bit.
     pub fn flip(&mut self, segment: SegmentId, bit: u64) -> bool {
         let Ok(segment) = self.segment_mut(segment) else { return false };
@@ -273,7 +285,7 @@ impl SimDisk {
     /// The content is put back to that of an older copy.
     pub fn restore(&mut self, older: &Self) {
         self.segments.clone_from(&older.segments);
-        self.has_broken_its_word = older.has_broken_its_word;
+        (self.has_broken_its_word, self.written_last) = (older.has_broken_its_word, older.written_last);
     }
 
     /// Whether something that it had called durable may be gone, with nothing to show it: a crash came after a sync that it
@@ -374,8 +386,9 @@ impl Disk for SimDisk {
         let failing = self.strike(|fault| matches!(fault, Fault::WriteFails { .. }));
         let misdirected = self.strike(|fault| matches!(fault, Fault::WriteMisdirected { .. }));
         self.has_broken_its_word |= misdirected.is_some();
-        let segment = self.segment_mut(segment)?;
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        self.written_last = Some((segment, offset.saturating_add(length).saturating_sub(1) / SECTOR_BYTES));
+        let segment = self.segment_mut(segment)?;
         // The space was set aside when the segment was made: a file system would have to find more.
         if offset.checked_add(length).is_none_or(|end| end > segment.bytes) {
             return Err(DiskError::Full);

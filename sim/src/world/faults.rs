@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 
 /// Rot waits for a moment at which the log can tell it from a torn tail, and looks again after so long.
 const ROT_AGAIN: u64 = 5_000;
+/// A mark is a header alone, which ends with the number of its records.
+const MARK_BYTES: usize = 48;
 
 /// The faults of a plan, and whether they may still happen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -129,9 +131,12 @@ impl Faults {
                 rot_tree(cx, hosts, index(n), first as usize, more as usize);
             }
             Fault::SlowDisk { n, by, .. } => hosts.all[index(n)].slow_by += by,
-            Fault::Rot { n, sector, bit } => {
+            Fault::Rot { n, sector, bit, down } => {
                 if !rot(cx, hosts, number, index(n), sector, bit) {
                     return;
+                }
+                if let Some(down) = down {
+                    hosts.crash(cx, index(n), DiskFate::LoseUnsynced, down);
                 }
             }
             Fault::Misdirect { n, sectors, write } => {
@@ -327,17 +332,25 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
         cx.at(cx.now + ROT_AGAIN, node, Event::Begin { fault: number as u32 });
         return false;
     }
-    let count = host.disk.written().count() as u64;
-    let newest = sector.checked_sub(Fault::FROM_THE_NEWEST).filter(|_| count > 0).map(|back| count - 1 - back % count);
-    let place = (count > 0).then(|| host.disk.written().nth(newest.unwrap_or(sector % count) as usize)).flatten();
-    let Some((segment, at)) = place else { return false };
+    let (back, written) = (sector.checked_sub(Fault::FROM_THE_NEWEST), host.disk.written());
+    // What stands behind the end of the log is left from the earlier life of a segment.
+    let places: Vec<_> = written.filter(|place| back.is_none() || Some(*place) <= host.disk.written_last()).collect();
+    let count @ 1.. = places.len() as u64 else { return false };
+    let (segment, at) = places[back.map_or(sector % count, |back| count - 1 - back % count) as usize];
     harm(cx, hosts, node);
     let bits = super::disk::SECTOR_BYTES * 8;
-    if hosts.all[node].disk.flip(segment, at * bits + u64::from(bit) % bits) {
-        hosts.all[node].rotten += 1;
+    let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
+    let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
+    if host.disk.flip(segment, at * bits + bit) {
+        host.has_rotten_mark |= is_of_mark;
         cx.mattered(FaultKind::Rot);
     }
     true
+}
+
+/// Whether a batch without records begins here. Read off the bytes, since the log's own reader is among what is judged.
+fn is_mark(sector: &[u8]) -> bool {
+    sector.starts_with(b"QWL") && sector[MARK_BYTES - 4..MARK_BYTES] == [0; 4]
 }
 
 /// What a node's table holds of a stretch of keys cannot be read any more.

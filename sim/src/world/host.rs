@@ -44,8 +44,8 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
     pub(crate) harmed: bool,
-    /// How many bits of its log have rotted.
-    pub(crate) rotten: u32,
+    /// Rot has made a mark of its log unreadable.
+    pub(crate) has_rotten_mark: bool,
     /// How far that log was durable when its last process died; zero once its files were cut or replaced.
     pub(crate) synced: LogPosition,
     /// The life that its peers know it by.
@@ -154,7 +154,7 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             harmed: false,
-            rotten: 0,
+            has_rotten_mark: false,
             synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
             open_failures: 0,
@@ -318,7 +318,7 @@ impl Host {
     /// The disk is replaced by an empty one. Only while down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
-        (self.open_failures, self.rotten, self.synced) = (0, 0, LogPosition::ZERO);
+        (self.open_failures, self.has_rotten_mark, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }
 

@@ -273,11 +273,11 @@ impl Hosts {
         self.feed(cx, node, Input::Tick);
     }
 
-    /// A log that reports no loss reaches as far as it was durable. One bit of rot is no excuse. Two may be: in the newest batch,
-    /// and in the mark that tells it from a torn one. Then the disk is an older copy of itself.
+    /// A log that reports no loss reaches as far as it was durable. Rot is no excuse, unless it has taken the mark
+    /// as well that tells the newest batch from a torn one. Then the disk is an older copy of itself.
     fn compare_log(&mut self, cx: &mut Context, node: usize) {
         let Some((synced, recovered)) = self.all[node].fallen_back() else { return };
-        if self.all[node].rotten < 2 {
+        if !self.all[node].has_rotten_mark {
             return cx.see(Seen::Shortened { node, synced, recovered });
         }
         cx.mark("host: rot has taken the end of a log unnoticed");
