@@ -93,6 +93,11 @@ impl Identity {
                 cx.observe(from, message.clock);
                 true
             }
+            // After all have restarted nobody counts who could tell it, and whoever is not told counts by the members of old.
+            Standing::Returning if matches!(message.body, Body::ConfigLog(ConfigLogMessage::Fetch { .. })) => {
+                cx.observe(from, message.clock);
+                true
+            }
             Standing::Joining => {
                 sometimes!(cx, "identity: spoken to before it was let in");
                 false
