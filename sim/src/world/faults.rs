@@ -342,7 +342,8 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
     let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
     if host.disk.flip(segment, at * bits + bit) {
-        host.has_rotten_mark |= is_of_mark;
+        // A log that was refused its next segment goes without a mark until it is written to again.
+        host.may_hide_rot |= is_of_mark || host.running().is_some_and(|running| !running.is_marked);
         cx.mattered(FaultKind::Rot);
     }
     true

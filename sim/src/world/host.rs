@@ -44,8 +44,8 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
     pub(crate) harmed: bool,
-    /// Rot has made a mark of its log unreadable.
-    pub(crate) has_rotten_mark: bool,
+    /// Rot may pass for a torn end of its log: it has taken a mark, or there was none.
+    pub(crate) may_hide_rot: bool,
     /// How far that log was durable when its last process died; zero once its files were cut or replaced.
     pub(crate) synced: LogPosition,
     /// The life that its peers know it by.
@@ -92,6 +92,8 @@ pub(crate) struct Running {
     /// When it is to be woken.
     pub(crate) wake: Option<u64>,
     pub(crate) mark_asked: bool,
+    /// The newest batch that it has synced is a mark.
+    pub(crate) is_marked: bool,
     pub(crate) flushing: bool,
     pub(crate) batches_unflushed: u32,
     /// What its transport knows of each machine.
@@ -154,7 +156,7 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             harmed: false,
-            has_rotten_mark: false,
+            may_hide_rot: false,
             synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
             open_failures: 0,
@@ -261,6 +263,7 @@ impl Host {
             keys_waiting: VecDeque::new(),
             wake: None,
             mark_asked: false,
+            is_marked: false,
             flushing: false,
             batches_unflushed: 0,
             acquaintances: Vec::new(),
@@ -318,7 +321,7 @@ impl Host {
     /// The disk is replaced by an empty one. Only while down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
-        (self.open_failures, self.has_rotten_mark, self.synced) = (0, false, LogPosition::ZERO);
+        (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }
 

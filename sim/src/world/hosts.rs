@@ -71,8 +71,7 @@ impl Flying {
 
 /// Whether a node may start on an earlier state of its disk and see nothing wrong with it.
 fn may_fall_back(faults: &[FaultRecord]) -> bool {
-    let rots = faults.iter().filter(|record| matches!(record.fault, Fault::Rot { .. }));
-    rots.count() > 1 || faults.iter().any(|record| matches!(record.fault, Fault::Restore { marked: false, .. }))
+    faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
 impl Hosts {

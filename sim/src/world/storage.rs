@@ -110,6 +110,7 @@ impl Hosts {
         let (batch, written) = running.batch.take().expect("a sync follows a write");
         let result = written.and_then(|()| batch.sync(&mut host.disk));
         if result == Ok(()) {
+            running.is_marked = batch.records() == 0;
             cx.see(Seen::Synced { node });
         }
         if dies_unreported {
@@ -273,11 +274,11 @@ impl Hosts {
         self.feed(cx, node, Input::Tick);
     }
 
-    /// A log that reports no loss reaches as far as it was durable. Rot is no excuse, unless it has taken the mark
-    /// as well that tells the newest batch from a torn one. Then the disk is an older copy of itself.
+    /// A log that reports no loss reaches as far as it was durable. Rot is no excuse, unless no mark was left
+    /// to tell the newest batch from a torn one. Then the disk is an older copy of itself.
     fn compare_log(&mut self, cx: &mut Context, node: usize) {
         let Some((synced, recovered)) = self.all[node].fallen_back() else { return };
-        if !self.all[node].has_rotten_mark {
+        if !self.all[node].may_hide_rot {
             return cx.see(Seen::Shortened { node, synced, recovered });
         }
         cx.mark("host: rot has taken the end of a log unnoticed");

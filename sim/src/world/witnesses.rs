@@ -5,7 +5,7 @@
 //! once a majority, itself included, knows of nothing that it has lost. So a copy can deceive a cluster only where that many
 //! may have forgotten, or never knew. Then nothing is demanded any more that leans on disks; anywhere else everything is.
 //!
-//! A log whose newest batch has rotted together with the mark behind it is such a copy as well.
+//! A log whose newest batch has rotted, and has no sound mark behind it, is such a copy as well.
 //!
 //! What somebody remembers follows here from what was delivered, not from what he says.
 
