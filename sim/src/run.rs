@@ -7,7 +7,7 @@ use quorate_core::id::NodeId;
 use quorate_traces::{Act, Directive, NodeTrace, Plan, VerdictWord};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Beyond so many events a run has got stuck in a loop. The longest of a million seeds has a hundredth of them.
+/// Beyond so many events a run has got stuck in a loop.
 pub const EVENTS_MAX: u64 = 5_000_000;
 
 /// Runs a plan. The same plan gives the same report, in any process, build and machine.

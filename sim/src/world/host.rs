@@ -31,13 +31,15 @@ pub(crate) struct Host {
     pub(crate) process: Process,
     /// Counts processes: what was meant for an earlier one is dropped.
     pub(crate) generation: u32,
-    /// Until when it stands still, and what has come in meanwhile.
+    /// Until when it stands still, and what has come in meanwhile; or what waits in line while it is slow.
     pub(crate) paused_until: Option<u64>,
-    pub(crate) backlog: Vec<Event>,
+    pub(crate) backlog: VecDeque<Event>,
     /// Added to every disk operation.
     pub(crate) slow_by: u64,
     /// How long it takes for each input, and until when it is at the last one.
     pub(crate) slow_inputs: (u64, u64),
+    /// How many inputs were put off since it took that one.
+    pub(crate) put_off: u32,
     /// How long it stays down when its disk has failed it.
     pub(crate) down_after_stop: u64,
     /// A crash that waits for its moment.
@@ -150,9 +152,10 @@ impl Host {
             process: Process::Down { tree: SimTree::default() },
             generation: 0,
             paused_until: None,
-            backlog: Vec::new(),
+            backlog: VecDeque::new(),
             slow_by: 0,
             slow_inputs: (0, 0),
+            put_off: 0,
             down_after_stop: 0,
             pending_crash: None,
             harmed: false,
@@ -287,9 +290,10 @@ impl Host {
     pub(crate) fn busy(&mut self, now: u64) -> Option<u64> {
         let (each, until) = &mut self.slow_inputs;
         if now < *until {
+            self.put_off += 1;
             return Some(*until);
         }
-        *until = now + *each;
+        (*until, self.put_off) = (now + *each, 0);
         None
     }
 

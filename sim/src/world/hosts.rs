@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 
 /// A flush that found no room is tried again after so long.
 const FLUSH_AGAIN: u64 = 20_000;
+/// So many inputs vie for each turn of a slow machine, and all but one are put off again. More wait in line, or a flood of n
+/// messages would take n² events.
+const PUT_OFF_MAX: u32 = 256;
 
 /// The machines of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -206,15 +209,25 @@ impl Hosts {
         // A node that stands still learns of everything when it goes on.
         if host.paused_until.is_some() {
             cx.mattered(FaultKind::Pause);
-            self.all[node].backlog.push(event);
+            self.all[node].backlog.push_back(event);
             return None;
         }
         if host.is_slow()
             && let Some(later) = self.all[node].busy(cx.now)
         {
             cx.mattered(FaultKind::SlowNode);
-            cx.at(later, node, event);
+            let host = &mut self.all[node];
+            match host.put_off > PUT_OFF_MAX && host.running().is_some() {
+                true => host.backlog.push_back(event),
+                false => cx.at(later, node, event),
+            }
             return None;
+        }
+        if !self.all[node].backlog.is_empty() {
+            // One moves up for the one that is taken; all, once the machine is slow no more.
+            let host = &mut self.all[node];
+            let count = if host.is_slow() { 1 } else { host.backlog.len() };
+            host.backlog.drain(..count).for_each(|event| cx.at(cx.now, node, event));
         }
         Some(event)
     }
