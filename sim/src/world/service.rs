@@ -444,7 +444,9 @@ impl Service {
                 let old = self.cluster.partition_config(group, partition).old;
                 let free: Vec<NodeId> =
                     members.iter().copied().filter(|node| replicas.home(*node).is_none() && sound(node)).collect();
-                if free.is_empty() || self.is_hopeless((group, partition), hosts) {
+                // The leader may be moving it already, and a wish that cannot be met would hold up all behind it.
+                let moves = replicas.stage() != Stage::Settled;
+                if free.is_empty() || moves || self.is_hopeless((group, partition), hosts) {
                     continue;
                 }
                 // Which one goes and who comes follows from the partition, as any choice would do.
