@@ -471,8 +471,7 @@ mod tests {
         Some(RowValue::Bytes(Bytes::from_static(text.as_bytes())))
     }
     fn apply(tree: &mut LsmTree, position: u64, rows: &[(Row, Option<RowValue>)]) {
-        tree.apply(TreeBatch { rows: rows.iter().cloned().collect(), applied: LogPosition(position), keys_more: 0 })
-            .unwrap();
+        tree.apply(TreeBatch { rows: rows.to_vec(), applied: LogPosition(position), keys_more: 0 }).unwrap();
     }
     fn flush(tree: &mut LsmTree) {
         assert!(tree.exchange_memtable());
