@@ -421,6 +421,39 @@ fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
     assert_eq!((recovered.last, found.len(), &found[0].bytes[..]), (first, 1, &b"three"[..]));
 }
 
+/// Two segments that are written to their ends, on a disk that has refused a third for the mark.
+fn without_room_for_a_mark() -> (Log, SimDisk) {
+    let options = small_options(1);
+    let mut disk = SimDisk::new(2 * u64::from(options.segment_bytes));
+    let (mut log, _) = Log::open(&mut disk, options, LogPosition::ZERO, &mut |_| ()).expect("empty");
+    while log.bytes_held() < disk.bytes_used() || !disk.is_full() {
+        log.append(0, &[Bytes::from_static(b"one")]);
+        let batch = log.seal();
+        commit(&mut log, &mut disk, batch);
+    }
+    let mark = log.seal_mark().expect("nothing proves the last batch");
+    assert_eq!(log.committed(mark.id(), mark.write(&mut disk)), Committed::Refused(log.synced()));
+    assert!(!log.mark_due(), "a full disk is not asked again and again");
+    (log, disk)
+}
+
+#[test]
+fn a_mark_that_a_full_disk_refused_is_written_once_there_is_room() {
+    let (mut log, mut disk) = without_room_for_a_mark();
+    disk.set_capacity(ROOM);
+    log.has_room_again();
+    let mark = log.seal_mark();
+    commit(&mut log, &mut disk, mark);
+}
+
+#[test]
+fn a_segment_that_is_released_is_room_for_a_mark() {
+    let (mut log, mut disk) = without_room_for_a_mark();
+    assert_eq!(log.release(log.synced()), []);
+    let mark = log.seal_mark();
+    commit(&mut log, &mut disk, mark);
+}
+
 #[test]
 fn a_lying_disk_loses_the_tail_and_nothing_wrong_is_read() {
     let mut sound = written(true);

@@ -185,6 +185,9 @@ impl<T: Tree> Store<T> {
     /// reads, deletions and the node's own rows go on, or a full node could neither be emptied nor keep its promises.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
+        if !is_full {
+            self.log.has_room_again();
+        }
     }
 
     /// Whether writes are refused for want of room.

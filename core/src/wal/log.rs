@@ -65,7 +65,7 @@ enum Upcoming {
     Preparing(Prepare),
     /// It exists.
     Ready(SegmentId),
-    /// The disk was full: only a batch with records asks again.
+    /// The disk was full: until there is room again only a batch with records asks.
     Refused,
 }
 
@@ -321,6 +321,13 @@ impl Log {
         }
     }
 
+    /// The disk has room again: a segment that it had refused is asked for anew, be it for a mark alone.
+    pub fn has_room_again(&mut self) {
+        if self.upcoming == Upcoming::Refused {
+            self.upcoming = Upcoming::None;
+        }
+    }
+
     fn stop(&mut self) {
         self.stopped = true;
         self.refuse_unsynced();
@@ -407,6 +414,7 @@ impl Log {
             if fits && self.spares.len() < self.options.spare_segments_max as usize {
                 sometimes!(self.reached, "log: a segment is kept to be recycled");
                 self.spares.push_back(oldest.id);
+                self.has_room_again();
             } else {
                 sometimes!(self.reached, "log: a segment is given up");
                 surplus.push(oldest.id);

@@ -221,7 +221,7 @@ impl Faults {
                 let each = &mut hosts.all[index(*n)].slow_inputs.0;
                 *each = each.saturating_sub(*by);
             }
-            Fault::DiskFull { n, .. } => hosts.all[index(*n)].make_room(),
+            Fault::DiskFull { n, .. } => hosts.make_room(cx, index(*n)),
             Fault::SlowDisk { n, by, .. } => {
                 let host = &mut hosts.all[index(*n)];
                 host.slow_by = host.slow_by.saturating_sub(*by);
@@ -342,8 +342,9 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
     let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
     if host.disk.flip(segment, at * bits + bit) {
-        // A log that was refused its next segment goes without a mark until it is written to again.
-        host.may_hide_rot |= is_of_mark || host.running().is_some_and(|running| !running.is_marked);
+        // A log that is refused its next segment goes without a mark, for as long as there is no room.
+        let has_no_mark = host.disk.is_full() && host.running().is_some_and(|running| !running.is_marked);
+        host.may_hide_rot |= is_of_mark || has_no_mark;
         cx.mattered(FaultKind::Rot);
     }
     true

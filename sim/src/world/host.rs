@@ -213,14 +213,6 @@ impl Host {
         }
     }
 
-    /// The disk has room again, and whoever was refused for want of it notices.
-    pub(crate) fn make_room(&mut self) {
-        self.disk.set_capacity(u64::MAX);
-        if let Process::Up(running) = &mut self.process {
-            running.store.set_full(false);
-        }
-    }
-
     /// Starts a process on what the disk holds.
     ///
     /// # Errors

@@ -288,8 +288,8 @@ impl Hosts {
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
         for node in 0..self.len() {
+            self.make_room(cx, node);
             let host = &mut self.all[node];
-            host.make_room();
             host.disk.set_lying(false);
             host.disk.disarm();
             host.slow_by = 0;

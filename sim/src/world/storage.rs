@@ -175,6 +175,15 @@ impl Hosts {
         cx.at(at, node, Event::Flushed { node: node as u32, generation, position });
     }
 
+    /// The disk has room again, and whoever was refused for want of it notices.
+    pub(crate) fn make_room(&mut self, cx: &mut Context, node: usize) {
+        self.all[node].disk.set_capacity(u64::MAX);
+        if let Some(running) = self.all[node].running_mut() {
+            running.store.set_full(false);
+        }
+        self.idle_later(cx, node);
+    }
+
     fn idle_later(&mut self, cx: &mut Context, node: usize) {
         let generation = self.all[node].generation;
         let Some(running) = self.all[node].running_mut() else { return };
