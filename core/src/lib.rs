@@ -15,15 +15,15 @@
 //! ```text
 //! vocabulary   shared  several  plain  id  time  keyspace  config  version/  row  update  durable  presence
 //! calculation  placement  quorum  reach: marks of rare branches
-//! speech       message/  timers  input  effect            wire/: messages as bytes
+//! speech       message/  timers  input  effect/           wire/: messages as bytes
 //! stage        stamps  walls  liveness  lease  hashes  context  clocks
 //! protocols    identity  configuration  config_log/  membership/  replica  coordinator/  hints/  repair/  refill
 //!              losses  vacate  expiry  chain/
-//! node         node: the only file that imports protocols;  marks: the list of what sweeps ask for
+//! node         router, then node: the only files that import protocols;  marks: the list of what sweeps ask for
 //! storage      wal/: the log over `trait Disk`;  store/: log, then tree. Used by hosts, not by protocols.
 //! ```
 //!
-//! Read [`node`] first, then `coordinator/mod.rs`.
+//! Read [`node`] first, then `router.rs`, then `coordinator/mod.rs`.
 #![no_std]
 extern crate alloc;
 
@@ -62,6 +62,7 @@ mod refill;
 mod relay;
 mod repair;
 mod replica;
+mod router;
 pub mod row;
 pub mod several;
 pub mod shared;

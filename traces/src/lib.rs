@@ -7,7 +7,9 @@
 //!
 //! | file | lives there |
 //! |---|---|
-//! | plan.rs | the vocabulary of plans: cluster, patience, network, disks, clocks, scheduler, operations |
+//! | plan.rs | the vocabulary of plans: cluster, patience, network, disks, clocks, scheduler |
+//! | op.rs | the vocabulary of operations |
+//! | directive.rs | names of messages, and what is decided about single ones |
 //! | fault.rs | the vocabulary of faults |
 //! | kind.rs | the kinds of faults, as sweeps count and name them |
 //! | names.rs | `n4`, `c1`, `0x1b2c`, keys and values as text |
@@ -21,21 +23,25 @@
 #![forbid(unsafe_code)]
 
 pub mod corpus;
+mod directive;
 mod fault;
 mod kind;
 mod lines;
 pub mod names;
 mod node;
+mod op;
 mod plan;
 mod trace;
 pub mod words;
 
+pub use directive::{Act, Directive, MessageName};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use node::{Divergence, NodeTrace, Step};
+pub use op::{Do, Lasts, Level, Op, Retry};
 pub use plan::{
-    Act, ClockPlan, Cluster, Directive, DiskPlan, Do, KeyspacePlan, LastReads, Lasts, Latency, Level, MessageName,
-    NetworkPlan, Op, Patience, Phases, Plan, Retry, Scheduler, ServicePlan, Shape,
+    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Patience, Phases, Plan, Scheduler,
+    ServicePlan, Shape,
 };
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};

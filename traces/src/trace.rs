@@ -15,8 +15,10 @@
 //!
 //! Digests are for a binary built from the same sources (`core`); verdicts are always compared.
 
+use crate::directive::Directive;
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
-use crate::plan::{Directive, Op, Plan, Shape};
+use crate::op::Op;
+use crate::plan::{Plan, Shape};
 use crate::{FaultRecord, names};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -17,11 +17,11 @@
 //! |---|---|
 //! | event.rs, queue.rs | what can happen, and what is due next |
 //! | network/ | what becomes of each message |
-//! | clock.rs, disk.rs, tree.rs, host.rs | a machine: clocks, disk, the tree below its log, the process |
+//! | clock.rs, disk/, tree.rs, host.rs | a machine: clocks, disk, the tree below its log, the process |
 //! | context.rs | what a part may touch beyond itself |
 //! | hosts.rs, turn.rs, post.rs, pulse.rs, storage.rs | all machines: one input of one node, messages, who is silent, the way to the disk |
 //! | faults.rs, links.rs | what each record of the schedule does, to machines and to links |
-//! | clients.rs | who asks what, and what they make of the answers |
+//! | clients/ | who asks what, and what they make of the answers |
 //! | mending.rs | what an operator does for a member whose disk was harmed |
 //! | service.rs | the configuration service: who is let in, which homes are replaced, who is told when |
 //! | leftovers.rs | what has to go by itself in a cluster at rest |

@@ -30,19 +30,17 @@
 //! Are Not Created Equal* (OSDI 2014); Bairavasundaram et al., *An Analysis of Data Corruption in the Storage Stack*
 //! (FAST 2008), for misdirected writes and bit rot.
 
-use std::collections::BTreeMap;
+mod segment;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::shared::Shared;
 use quorate_core::wal::{Disk, DiskError, SegmentId};
+use segment::{Cache, Segment, ZEROS, persist};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The unit that is written as a whole or not at all.
 pub const SECTOR_BYTES: u64 = 512;
-
-static ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
-/// As much of nothing as a recovery reads at once.
-static BLANK: [u8; 256 << 10] = [0; 256 << 10];
 
 /// Something that goes wrong once, at the next operation of its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,55 +88,6 @@ pub struct SimDisk {
     /// What it had called durable is not there, and nothing shows that.
     has_broken_its_word: bool,
     written_last: Option<(SegmentId, u64)>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Segment {
-    id: SegmentId,
-    bytes: u64,
-    /// A sync was said to be done that was not.
-    is_owed: bool,
-    /// What a crash leaves; missing sectors are zeros.
-    platter: BTreeMap<u64, Bytes>,
-    /// What reads see first.
-    cache: Cache,
-}
-
-/// Sectors in order. Most are written behind one another and are gone with the next sync, so this is a list.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Cache(Vec<(u64, Cached)>);
-
-impl Cache {
-    fn put(&mut self, sector: u64, cached: Cached) {
-        match self.0.last() {
-            Some((last, _)) if sector <= *last => match self.place(sector) {
-                Ok(at) => self.0[at].1 = cached,
-                Err(at) => self.0.insert(at, (sector, cached)),
-            },
-            Some(_) | None => self.0.push((sector, cached)),
-        }
-    }
-
-    fn place(&self, sector: u64) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&sector, |(own, _)| *own)
-    }
-
-    fn get(&self, sector: u64) -> Option<&Cached> {
-        self.place(sector).ok().map(|at| &self.0[at].1)
-    }
-
-    fn range(&self, first: u64, end: u64) -> &[(u64, Cached)] {
-        let (from, to) =
-            (self.0.partition_point(|(own, _)| *own < first), self.0.partition_point(|(own, _)| *own < end));
-        &self.0[from..to]
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Cached {
-    bytes: Bytes,
-    /// The next sync carries it to the platter. A sector that is not dirty was forgotten by a sync that failed.
-    dirty: bool,
 }
 
 impl SimDisk {
@@ -429,210 +378,5 @@ impl Disk for SimDisk {
     }
 }
 
-impl Segment {
-    fn sector(&self, sector: u64) -> &[u8] {
-        let cached = self.cache.get(sector).map(|cached| &cached.bytes);
-        cached.or_else(|| self.platter.get(&sector)).map_or(&ZEROS, |bytes| &bytes[..])
-    }
-
-    /// The place `sectors` further on, as far as the segment reaches.
-    fn beside(&self, offset: u64, length: u64, sectors: i32) -> u64 {
-        let moved = offset.saturating_add_signed(i64::from(sectors) * SECTOR_BYTES as i64);
-        let latest = (self.bytes - length) / SECTOR_BYTES * SECTOR_BYTES;
-        moved.min(latest + offset % SECTOR_BYTES).min(self.bytes - length)
-    }
-
-    fn read(&self, offset: u64, length: u64) -> Bytes {
-        let (first, end) = (offset / SECTOR_BYTES, (offset + length).div_ceil(SECTOR_BYTES));
-        let is_blank = self.platter.range(first..end).next().is_none() && self.cache.range(first, end).is_empty();
-        if is_blank && length <= BLANK.len() as u64 {
-            return Bytes::from_static(&BLANK[..length as usize]);
-        }
-        let mut bytes = BytesMut::zeroed(((end - first) * SECTOR_BYTES) as usize);
-        let mut put = |sector: u64, content: &Bytes| {
-            let at = ((sector - first) * SECTOR_BYTES) as usize;
-            bytes[at..at + SECTOR_BYTES as usize].copy_from_slice(content);
-        };
-        self.platter.range(first..end).for_each(|(sector, content)| put(*sector, content));
-        self.cache.range(first, end).iter().for_each(|(sector, cached)| put(*sector, &cached.bytes));
-        let skip = (offset - first * SECTOR_BYTES) as usize;
-        bytes.freeze().slice(skip..skip + length as usize)
-    }
-
-    /// Writes at most `sectors_max` sectors.
-    fn write(&mut self, offset: u64, chunks: &[Bytes], sectors_max: u64) {
-        let length: usize = chunks.iter().map(Bytes::len).sum();
-        let first = offset / SECTOR_BYTES;
-        let head = (offset % SECTOR_BYTES) as usize;
-        let (end, sector_bytes) = (head + length, SECTOR_BYTES as usize);
-        // Most of a small batch is padding: its whole sectors need no buffer.
-        let is_padding = |chunk: &&Bytes| end.is_multiple_of(sector_bytes) && BLANK.starts_with(chunk);
-        let padding = chunks.last().filter(is_padding).map_or(0, |chunk| chunk.len() / sector_bytes * sector_bytes);
-        // One buffer for all the rest; the sectors share it.
-        let mut bytes = Vec::with_capacity((end - padding).next_multiple_of(sector_bytes));
-        if head > 0 {
-            bytes.extend_from_slice(&self.sector(first)[..head]);
-        }
-        for chunk in chunks {
-            bytes.extend_from_slice(&chunk[..chunk.len().min(end - padding - bytes.len())]);
-        }
-        if !end.is_multiple_of(sector_bytes) {
-            bytes.extend_from_slice(&self.sector(first + end as u64 / SECTOR_BYTES)[end % sector_bytes..]);
-        }
-        let mut rest = Bytes::from(bytes);
-        for at in 0..(end.div_ceil(sector_bytes) as u64).min(sectors_max) {
-            let bytes = if rest.is_empty() { Bytes::from_static(&ZEROS) } else { rest.split_to(sector_bytes) };
-            self.cache.put(first + at, Cached { bytes, dirty: true });
-        }
-    }
-
-    fn sync(&mut self) {
-        let dirty = self.cache.0.extract_if(.., |(_, cached)| cached.dirty);
-        dirty.for_each(|(sector, cached)| persist(&mut self.platter, sector, cached.bytes));
-        self.is_owed = false;
-    }
-
-    /// A sync that fails: see [`Fault::SyncFails`].
-    fn forget(&mut self, persisted: u64, visible: bool) {
-        let mut dirty_seen = 0;
-        for (sector, cached) in std::mem::take(&mut self.cache.0) {
-            let reaches = cached.dirty && persisted >> (dirty_seen % 64) & 1 == 1;
-            dirty_seen += u32::from(cached.dirty);
-            if reaches {
-                persist(&mut self.platter, sector, cached.bytes);
-            } else if visible {
-                self.cache.put(sector, Cached { bytes: cached.bytes, dirty: false });
-            }
-        }
-    }
-}
-
-fn persist(platter: &mut BTreeMap<u64, Bytes>, sector: u64, bytes: Bytes) {
-    // Zeros are what a missing sector reads as. Those that were written as padding are known by their place.
-    if bytes.as_ptr() == ZEROS.as_ptr() || bytes[..] == ZEROS {
-        // A log is written at its end, which is found without a search.
-        if platter.last_key_value().is_some_and(|(last, _)| sector <= *last) {
-            platter.remove(&sector);
-        }
-    } else {
-        platter.insert(sector, bytes);
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SEGMENT: SegmentId = SegmentId { sequence: 1, salt: 7, bytes: 4_096 };
-
-    fn disk() -> SimDisk {
-        let mut disk = SimDisk::new(8_192);
-        disk.create(SEGMENT).expect("there is room");
-        disk
-    }
-
-    fn put(disk: &mut SimDisk, offset: u64, text: &'static str) {
-        disk.write(SEGMENT, offset, &[Bytes::from_static(text.as_bytes())]).expect("the write fits");
-    }
-
-    fn get(disk: &mut SimDisk, offset: u64, bytes: usize) -> String {
-        let bytes = disk.read(SEGMENT, offset, bytes).expect("the read is inside");
-        String::from_utf8_lossy(&bytes).replace('\0', ".")
-    }
-
-    #[test]
-    fn what_is_synced_survives_a_crash_and_what_is_not_may_be_lost() {
-        let mut disk = disk();
-        put(&mut disk, 510, "dry!");
-        disk.sync(SEGMENT).expect("honest");
-        put(&mut disk, 510, "wet?");
-        assert_eq!(get(&mut disk, 509, 6), ".wet?.");
-        disk.crash_keeping(|_, sector| sector == 1);
-        assert_eq!(get(&mut disk, 509, 6), ".drt?.", "each sector is old or new");
-    }
-
-    #[test]
-    fn a_failed_sync_forgets_although_reads_may_still_show_it() {
-        for visible in [false, true] {
-            let mut disk = disk();
-            put(&mut disk, 0, "gone");
-            disk.arm(Fault::SyncFails { persisted: 0, visible });
-            assert_eq!(disk.sync(SEGMENT), Err(DiskError::Io));
-            assert_eq!(disk.sync(SEGMENT), Ok(()), "a later sync succeeds and means nothing");
-            assert_eq!(get(&mut disk, 0, 4), if visible { "gone" } else { "...." });
-            disk.crash_keeping(|_, _| true);
-            assert_eq!(get(&mut disk, 0, 4), "....");
-        }
-    }
-
-    #[test]
-    fn a_lying_sync_keeps_nothing() {
-        let mut disk = disk();
-        disk.set_lying(true);
-        put(&mut disk, 0, "gone");
-        assert_eq!(disk.sync(SEGMENT), Ok(()));
-        disk.crash_keeping(|_, _| false);
-        assert_eq!(get(&mut disk, 0, 4), "....");
-    }
-
-    #[test]
-    fn a_full_disk_refuses_a_segment_and_takes_it_when_there_is_room() {
-        let mut disk = disk();
-        let second = SegmentId { sequence: 2, ..SEGMENT };
-        let third = SegmentId { sequence: 3, ..SEGMENT };
-        disk.create(second).expect("two fit");
-        assert_eq!(disk.create(third), Err(DiskError::Full));
-        disk.delete(second).expect("it exists");
-        assert_eq!(disk.create(third), Ok(()));
-    }
-
-    #[test]
-    fn a_recycled_segment_keeps_its_old_content_under_a_new_name() {
-        let mut disk = disk();
-        put(&mut disk, 0, "old");
-        let renamed = SegmentId { sequence: 2, ..SEGMENT };
-        disk.recycle(SEGMENT, renamed).expect("same size");
-        assert_eq!(disk.list(), Ok(vec![renamed]));
-        assert_eq!(&disk.read(renamed, 0, 3).expect("inside")[..], b"old");
-    }
-
-    #[test]
-    fn misdirected_operations_land_beside_and_inside() {
-        let mut disk = disk();
-        disk.arm(Fault::WriteMisdirected { sectors: 2 });
-        put(&mut disk, 0, "lost");
-        assert_eq!((get(&mut disk, 0, 4), get(&mut disk, 1_024, 4)), ("....".into(), "lost".into()));
-        disk.arm(Fault::ReadMisdirected { sectors: -9 });
-        assert_eq!(get(&mut disk, 1_024, 4), "....");
-        disk.arm(Fault::WriteMisdirected { sectors: 99 });
-        put(&mut disk, 0, "edge");
-        assert_eq!(get(&mut disk, 3_584, 4), "edge");
-    }
-
-    #[test]
-    fn rot_turns_one_bit_for_good() {
-        let mut disk = disk();
-        put(&mut disk, 0, "a");
-        disk.sync(SEGMENT).expect("honest");
-        assert!(disk.flip(SEGMENT, 1));
-        assert_eq!(get(&mut disk, 0, 1), "c");
-        assert!(!disk.flip(SEGMENT, 4_096 * 8));
-    }
-
-    #[test]
-    fn segments_that_hold_zeros_cost_nothing() {
-        let mut disk = disk();
-        disk.write(SEGMENT, 0, &[Bytes::from_static(&[0; 4_096])]).expect("it fits");
-        disk.sync(SEGMENT).expect("honest");
-        assert_eq!(disk.written().count(), 0);
-    }
-
-    #[test]
-    fn a_write_that_fails_has_written_its_beginning() {
-        let mut disk = disk();
-        disk.arm(Fault::WriteFails { sectors: 1, error: DiskError::Io });
-        let long = Bytes::from(vec![b'x'; 1_024]);
-        assert_eq!(disk.write(SEGMENT, 0, &[long]), Err(DiskError::Io));
-        assert_eq!((get(&mut disk, 511, 2), disk.unsynced().count()), ("x.".into(), 1));
-    }
-}
+mod tests;
