@@ -178,10 +178,11 @@ impl Hosts {
     /// The disk has room again, and whoever was refused for want of it notices.
     pub(crate) fn make_room(&mut self, cx: &mut Context, node: usize) {
         self.all[node].disk.set_capacity(u64::MAX);
-        if let Some(running) = self.all[node].running_mut() {
+        // A real node that is shut out has closed its log: a mark behind a loss would say that nothing is missing.
+        if let Some(running) = self.all[node].running_mut().filter(|running| running.node.sender().is_some()) {
             running.store.set_full(false);
+            self.idle_later(cx, node);
         }
-        self.idle_later(cx, node);
     }
 
     fn idle_later(&mut self, cx: &mut Context, node: usize) {
