@@ -5,6 +5,7 @@ use quorate_sim::hunt::{News, Sweep, sweep};
 use quorate_sim::plan::Scenario;
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Change, DrawOptions, EVENTS_MAX, Property, Session, Stopwatch, VerdictWord, draw, run};
+use quorate_traces::{Do, Fault, FaultRecord, Latency, Op};
 
 fn swept(scenario: Scenario, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::hunt::Summary {
     swept_with(DrawOptions::of(scenario), seeds, threads)
@@ -100,6 +101,22 @@ fn a_branch_is_not_held_to_what_followed_from_its_plan_alone() {
         session.walk_to(EVENTS_MAX);
         assert_eq!(session.violations(), [], "{} {seed}", scenario.name());
     }
+}
+
+#[test]
+fn a_flood_at_a_slow_machine_takes_no_more_events_than_so_many_for_each_input() {
+    const CLIENTS: u32 = 1_500;
+    let mut plan = draw(1, &DrawOptions::of(Scenario::Quiet));
+    let like = Op { at: 1_000_000, what: Do::Get, value: None, lasts: None, ..plan.ops[0].clone() };
+    plan.ops = (0..CLIENTS).map(|client| Op { op: client + 1, client, ..like.clone() }).collect();
+    // Nearly all are turned away, so that each is one input.
+    (plan.shape.patience.in_flight_max, plan.shape.patience.client) = (2, 10_000_000);
+    (plan.shape.net.client_latency, plan.shape.phases.heal_at) = (Latency::Uniform { min: 1, max: 1 }, 3_000_000);
+    plan.faults = vec![FaultRecord { at: 900_000, fault: Fault::SlowNode { n: like.via, by: 100, until: 2_000_000 } }];
+    let report = run(&plan);
+    assert_eq!(report.verdict, VerdictWord::Ok, "{:?}", report.violations);
+    // If each of them vied for every turn it would be 750.
+    assert!((100..400).contains(&(report.events / u64::from(CLIENTS))), "{} events", report.events);
 }
 
 struct Unhurried;

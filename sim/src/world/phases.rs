@@ -199,6 +199,8 @@ impl Phase {
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty();
                     let refilled = has_joined || LOSES_COPIES.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
                     cx.see(Seen::Rested { span, healed, sent, refilled });
+                } else {
+                    cx.mark("rest: traffic is not judged, since there was something to do");
                 }
                 *self = Self::Tidying { deadline, since: until - REST };
             }
