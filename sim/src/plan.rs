@@ -12,6 +12,7 @@
 
 mod aged;
 mod chains;
+mod crowds;
 mod cut_off;
 mod ends;
 mod future;
@@ -277,12 +278,13 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
         _ => Vec::new(),
     };
     let together = &mut Stream::new(seed, Purpose::Together, 0);
-    together::draw_work(&mut plan, together);
+    together::draw_lengths(&mut plan, together);
     siblings::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Siblings, 0));
     hints::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Hints, 0));
     ends::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Ends, 0));
     regions::draw(options, &mut plan, &mut Stream::new(seed, Purpose::Regions, 0));
     sessions::draw(&mut plan, &mut Stream::new(seed, Purpose::Sessions, 0));
+    crowds::draw(options, &drawn, &mut plan, together);
     trouble::draw(options, &drawn, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
     together::draw_chain(options, &mut plan, together);
     together::draw_rotten_end(options, &mut plan, together);
@@ -362,6 +364,8 @@ mod tests {
             let of_key = |op: &Op| plan.ops.iter().filter(|other| other.key == op.key).count();
             let border = |op: &Op| [0, width - 1].contains(&(slot(&op.key.0) % width)) && of_key(op) > 1;
             let repeated = values.iter().enumerate().any(|(at, value)| values[..at].contains(value));
+            let writes_with = |op: &Op, other: &Op| other.what != Do::Get && (other.at, &other.key) == (op.at, &op.key);
+            let writers_beside = |op: &Op| plan.ops.iter().filter(|other| writes_with(op, other)).count();
             for (what, holds) in [
                 ("one hot key", plan.ops.iter().any(|op| 2 * of_key(op) > plan.ops.len())),
                 ("repeated values", repeated),
@@ -377,6 +381,7 @@ mod tests {
                 ("abandoned", plan.ops.iter().any(|op| op.gone.is_some())),
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
                 ("values that end", plan.ops.iter().any(|op| op.what == Do::Put && op.lasts.is_some())),
+                ("a crowd", plan.ops.iter().any(|op| writers_beside(op) >= 3)),
                 ("another end", plan.ops.iter().any(|op| op.what == Do::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);

@@ -9,12 +9,7 @@ const SECOND: u64 = 1_000_000;
 
 /// A stream of its own: a seed without values that end is what it would be without this file.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
-    let wanted = match options.scenario {
-        // What is judged as one order of writes has no others that nobody made.
-        Scenario::UnsafeQuorum | Scenario::OneClock => false,
-        _ => stream.one_in(4),
-    };
-    if !wanted {
+    if !are_allowed(options) || !stream.one_in(4) {
         return;
     }
     let share = stream.pick(&[20, 50, 100]);
@@ -35,8 +30,13 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     }
 }
 
+/// What is judged as one order of writes has no others that nobody made.
+pub(super) fn are_allowed(options: &DrawOptions) -> bool {
+    !matches!(options.scenario, Scenario::UnsafeQuorum | Scenario::OneClock)
+}
+
 /// Whether values of an operation's key may end.
-fn may_end(keyspaces: &[KeyspacePlan], op: &Op) -> bool {
+pub(super) fn may_end(keyspaces: &[KeyspacePlan], op: &Op) -> bool {
     let of_key = keyspaces.iter().filter(|space| op.key.0.starts_with(space.prefix.as_bytes()));
     let space = of_key.max_by_key(|space| space.prefix.len());
     space.is_some_and(|space| space.mode.rules().expires && !space.linearizable)

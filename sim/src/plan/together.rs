@@ -1,25 +1,17 @@
-//! Drawing what seldom comes together by itself: records longer than a sector, several writers of one key at one moment, a
-//! disk that fails one way after the other while its node is asked, and rot where a log ends.
+//! Drawing what seldom comes together by itself: records longer than a sector, a disk that fails one way after the other while its
+//! node is asked, and rot where a log ends.
 
-use super::{DrawOptions, put_in_order};
+use super::DrawOptions;
 use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 
-/// A stream of its own: a seed without any of it is what it would be without this file.
-pub(super) fn draw_work(plan: &mut Plan, stream: &mut Stream) {
-    if stream.one_in(4) {
-        lengthen(plan, stream);
-    }
-    if stream.one_in(4) {
-        (0..stream.between(1, 4)).for_each(|_| crowd(plan, stream));
-        put_in_order(plan);
-    }
-}
-
 /// Values of every size up to the longest: what is written of one can be half of it.
-fn lengthen(plan: &mut Plan, stream: &mut Stream) {
+pub(super) fn draw_lengths(plan: &mut Plan, stream: &mut Stream) {
+    if !stream.one_in(4) {
+        return;
+    }
     // Beside a long key and its notes it has to fit a record of the log.
     let room = u64::from(plan.shape.disk.batch_bytes_max) / 16;
     let most = u64::from(plan.shape.patience.value_bytes_max).min(room);
@@ -29,26 +21,6 @@ fn lengthen(plan: &mut Plan, stream: &mut Stream) {
             let mut longer = value.0.to_vec();
             longer.resize(length, b'.');
             *value = Blob(longer.into());
-        }
-    }
-}
-
-/// Some clients turn to one key at the same moment, each with what it was about to do.
-fn crowd(plan: &mut Plan, stream: &mut Stream) {
-    let first = stream.below(plan.ops.len().max(1) as u64) as usize;
-    let Some((at, key)) = plan.ops.get(first).map(|op| (op.at, op.key.clone())) else { return };
-    let of_key = |key: &Blob| {
-        let takes = |space: &&quorate_traces::KeyspacePlan| key.0.starts_with(space.prefix.as_bytes());
-        let spaces = plan.shape.cluster.keyspaces.iter().filter(takes);
-        spaces.max_by_key(|space| space.prefix.len()).map(|space| space.mode)
-    };
-    let mode = of_key(&key);
-    let alike: Vec<bool> = plan.ops.iter().map(|op| of_key(&op.key) == mode).collect();
-    let mut clients = Vec::new();
-    for (op, _) in plan.ops[first..].iter_mut().zip(&alike[first..]).filter(|(_, alike)| **alike) {
-        if !clients.contains(&op.client) {
-            clients.push(op.client);
-            (op.at, op.key) = (at + stream.below(3), key.clone());
         }
     }
 }
