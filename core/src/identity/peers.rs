@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 /// So many refused boots of each peer are remembered.
 const REFUSED_MAX: usize = 8;
+/// Each introduction of a new boot is made durable and answered, until so many wait for the disk. A peer sends one for each word
+/// that we refuse meanwhile: behind a disk that stands still they would pile up without end.
+const REMEMBERING_MAX: usize = 256;
 
 /// What this process has seen of the log of one life of a peer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -156,6 +159,8 @@ impl Identity {
                 self.accept(cx, from, introduced);
                 self.log_of(from, introduced.incarnation).disk = Some(disk.1);
             }
+            Ok(())
+                if self.pending.len() >= REMEMBERING_MAX && self.under_way(from).any(|known| known == introduced) => {}
             Ok(()) => {
                 sometimes!(cx, remembered.is_some(), "identity: a known peer has restarted");
                 let token = cx.persist(Owner::Identity, Fact::Peer { peer: from, known: introduced });
@@ -182,6 +187,14 @@ impl Identity {
         }
     }
 
+    /// The boots of a peer that are on their way to the disk.
+    fn under_way(&self, of: NodeId) -> impl Iterator<Item = KnownPeer> {
+        self.pending.values().filter_map(move |purpose| match purpose {
+            Purpose::Remember { peer, known, .. } if *peer == of => Some(*known),
+            Purpose::Remember { .. } | Purpose::Start | Purpose::Complete | Purpose::Return => None,
+        })
+    }
+
     /// Whether a peer is known to stand on another disk: a late word of an earlier boot comes from the same.
     fn is_other_disk(&self, peer: NodeId, life: Incarnation, lineage: u64) -> bool {
         let under_way = |purpose: &Purpose| match purpose {
@@ -204,11 +217,7 @@ impl Identity {
             return Err(IdentityRefusal::OtherFounding);
         }
         // What is on its way to the disk was judged already; a second life must not slip in beside it.
-        let under_way = self.pending.values().filter_map(|purpose| match purpose {
-            Purpose::Remember { peer, known, .. } if *peer == from => Some(*known),
-            Purpose::Remember { .. } | Purpose::Start | Purpose::Complete | Purpose::Return => None,
-        });
-        let lives = under_way.chain(self.remembered.get(&from).copied());
+        let lives = self.under_way(from).chain(self.remembered.get(&from).copied());
         // A life that a change has admitted ends every other one, also those that we remember.
         let admitted = cx.shared.cluster.life(from).map(|life| life.incarnation);
         if let Some(known) = admitted.filter(|admitted| *admitted != introduced.incarnation) {

@@ -7,6 +7,7 @@ mod copies;
 mod expiry;
 mod forwarding;
 mod hints;
+mod introductions;
 mod membership;
 mod once;
 mod protocols;
