@@ -1,7 +1,6 @@
 //! What clients do in a plan: who asks what of whom, and what comes of an answer that does not come.
 
 use crate::names::{self, Blob};
-use crate::plan::is_false;
 use quorate_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -34,13 +33,13 @@ pub struct Op {
     #[serde(default, skip_serializing_if = "Level::is_keyspace")]
     pub level: Level,
     /// Carries the version that this client last saw of the key, so that the write goes above it.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub context: bool,
     /// Carries a version that nobody has given it, so many microseconds ahead of true time; behind it if negative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forged: Option<i64>,
     /// Carries an operation id.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub id: bool,
     /// The client goes away after so long, without waiting for the answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]

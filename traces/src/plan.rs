@@ -390,6 +390,6 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-pub(crate) fn is_false(flag: &bool) -> bool {
+fn is_false(flag: &bool) -> bool {
     !flag
 }
