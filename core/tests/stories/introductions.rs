@@ -18,8 +18,8 @@ fn introductions_do_not_pile_up_behind_a_disk_that_stands_still() {
     cluster.deliver_between(3, 1);
     cluster.drop_waiting();
 
-    cluster.hosts.get_mut(&1).unwrap().holds_back = false;
     cluster.release_storage(1);
+    cluster.hosts.get_mut(&1).unwrap().holds_back = false;
     let mut answers = |to| {
         let said = cluster.take_waiting(1, to);
         said.iter().filter(|message| message.body.kind().name() == "Known").count()
