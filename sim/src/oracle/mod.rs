@@ -217,7 +217,7 @@ impl Oracles {
             available: Available::of(plan),
             load: Load::new(patience.waiting_bytes_max),
             pace: Pace::new(patience.hint_window_bytes),
-            traffic: Traffic::new(plan, keys),
+            traffic: Traffic::new(nodes, keys, cluster, patience),
             presence: Presence::of(plan),
             copies: Copies::new(patience.election > 0),
             votes: Votes::new(patience.election),

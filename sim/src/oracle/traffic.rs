@@ -7,7 +7,7 @@
 use super::judgement::{Judgement, Property, broken};
 use quorate_core::keyspace::Versions;
 use quorate_core::message::{ChainKind, ConfigLogKind, Kind};
-use quorate_traces::{Patience, Plan, Shape};
+use quorate_traces::{Cluster, Patience};
 use serde::{Deserialize, Serialize};
 
 /// So often in an election's time a leader says that it is there, and whoever reads from its members has a lease renewed.
@@ -30,7 +30,7 @@ const HEALING: u64 = 5;
 /// five times in a period, and is answered.
 const NEWS_PERIODS: u64 = 3;
 const OF_NEWS: u64 = 30;
-/// So many requests are open for long after everything was healed, or those of half the clients where these come in crowds.
+/// So many requests of clients are open for long after everything was healed.
 const OPEN: u64 = 3;
 /// Bytes of a message that tells nothing of values, on average.
 const BYTES: u64 = 200;
@@ -42,7 +42,6 @@ const TALKERS: [&str; 5] = ["membership", "repair", "the config log", "leases", 
 pub(crate) struct Traffic {
     nodes: u64,
     keys: u64,
-    clients: u64,
     /// Between what a node asks by itself, in microseconds; 0 where it does not.
     probe: u64,
     repair: u64,
@@ -110,16 +109,13 @@ impl Sent {
 }
 
 impl Traffic {
-    pub(crate) fn new(plan: &Plan, keys: usize) -> Self {
-        let Shape { cluster, patience, .. } = &plan.shape;
+    pub(crate) fn new(nodes: usize, keys: usize, cluster: &Cluster, patience: &Patience) -> Self {
         // Whoever comes back joins the chain of each partition by itself.
         let has_chains = cluster.keyspaces.iter().any(|space| space.mode.rules().versions == Versions::Head);
         let partitions = if has_chains { cluster.partitions.into() } else { 1 };
         let &Patience { probe, repair, election, lease, resend, .. } = patience;
-        let (nodes, keys) = (u64::from(cluster.machines()), keys as u64);
-        let clients = plan.ops.iter().map(|op| u64::from(op.client) + 1).max().unwrap_or(0);
-        let notes = 6 * nodes * u64::from(cluster.partitions);
-        Self { nodes, keys, clients, probe, repair, election, lease, resend, partitions, notes }
+        let (nodes, keys, notes) = (nodes as u64, keys as u64, 6 * nodes as u64 * u64::from(cluster.partitions));
+        Self { nodes, keys, probe, repair, election, lease, resend, partitions, notes }
     }
 
     /// What each of those who talk for ever may send in so many microseconds: questions and answers, and once as much again.
@@ -167,7 +163,7 @@ impl Traffic {
     pub(crate) fn calmed(&self, span: u64, ops: u64, sent: Sent) -> Judgement {
         let of_keys = self.nodes * self.nodes * (40 + 20 * self.keys + 10 * ops);
         // Beside what nodes ask each other again there are requests of clients, which are asked again until they end.
-        let again = self.nodes * self.nodes * self.partitions + 2 * self.nodes * ops.min(OPEN.max(self.clients / 2));
+        let again = self.nodes * self.nodes * self.partitions + 2 * self.nodes * ops.min(OPEN);
         let periodic = HEALING * self.periodic(span).iter().sum::<u64>();
         let (messages, most) = (sent.messages(), of_keys + periodic + again * span / self.resend.max(1));
         if messages <= most {
