@@ -1,7 +1,7 @@
 //! Drawing crowds: many clients write one key in the same microsecond, each in another way.
 //!
-//! The swarm has few keys, so two writers meet often. Five do not, nor two that say anew when a value ends, nor those who have all
-//! read the same value before: each client is busy with what it did last, and its way to a node takes as long as it likes.
+//! The swarm has few keys, so its writers meet often, but as it happens: each client is busy with what it did last, and its way to a
+//! node takes as long as it likes. What a crowd adds to that is measured in `mutants/README.md`.
 
 use super::shape::Drawn;
 use super::{DrawOptions, ends, put_in_order};
