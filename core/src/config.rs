@@ -66,6 +66,9 @@ pub struct Config {
     /// For how long a member of a chain answers reads alone after it has asked whoever leads the configuration log; so long a member
     /// that is gone keeps the others from going on without it. 0 where it asks all other members for each read; at most 60 s, default
     /// 250 ms. The clocks of two nodes may differ by 1 % over that time.
+    ///
+    /// Leases are used only among nodes with equal `lease` and `election_timeout`. Before a host restarts a node with
+    /// other values for these, it must wait for [`Self::lease_horizon`] of the old ones.
     pub lease: Duration,
     /// How many members vote on changes of the cluster, if there are as many: an odd number, 1 to 9, default 5.
     pub voters_max: u8,
@@ -125,6 +128,14 @@ impl Config {
     pub const REPLICA_SHARE: usize = 2;
     /// No request takes longer than this: 60 s.
     pub const REQUEST_TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
+
+    /// How long after a node stops a read lease that depends on it may still be valid. Zero if leases are off.
+    pub fn lease_horizon(&self) -> Duration {
+        match self.lease {
+            Duration::ZERO => Duration::ZERO,
+            lease => self.election_timeout + lease + lease.clock_drift(),
+        }
+    }
 
     /// The configuration, if every field lies in its range.
     ///

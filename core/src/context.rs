@@ -10,6 +10,7 @@ use crate::id::{
     Boot, CallId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, RequestId, StoreToken,
 };
 use crate::lease::Lease;
+use crate::lease_guard::LeaseGuard;
 use crate::liveness::Liveness;
 use crate::message::{Body, Message, Sender};
 use crate::reach::Mark;
@@ -87,6 +88,7 @@ pub(crate) struct Held {
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) shared: &'a mut NodeState,
+    pub(crate) lease_guard: &'a mut LeaseGuard,
     pub(crate) effects: &'a mut Effects,
 }
 

@@ -52,11 +52,6 @@ impl Lease {
     }
 }
 
-/// By how much the clocks of two nodes may differ over a span: 1 % and a millisecond.
-pub(crate) fn drift(span: Duration) -> Duration {
-    Duration::from_micros(span.as_micros() / 100 + 1_000)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

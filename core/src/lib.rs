@@ -16,7 +16,7 @@
 //! vocabulary   shared  several  plain  id  time  keyspace  config  version/  row  update  durable  presence
 //! calculation  placement  quorum  reach: marks of rare branches
 //! speech       message/  timers  input  effect/           wire/: messages as bytes
-//! stage        stamps  walls  liveness  lease  hashes  context  clocks
+//! stage        stamps  walls  liveness  lease  lease_guard  hashes  context  clocks
 //! protocols    identity  configuration  config_log/  membership/  replica  coordinator/  hints/  repair/  refill
 //!              losses  vacate  expiry  chain/
 //! node         router, then node: the only files that import protocols;  marks: the list of what sweeps ask for
@@ -46,6 +46,7 @@ mod identity;
 pub mod input;
 pub mod keyspace;
 mod lease;
+mod lease_guard;
 mod liveness;
 mod losses;
 pub mod marks;

@@ -13,10 +13,11 @@ use crate::expiry::Expiry;
 use crate::first_ends::FirstEnds;
 use crate::hashes::Hashes;
 use crate::hints::Hints;
-use crate::id::{Boot, EntryId, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term};
+use crate::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
 use crate::identity::{Identity, Standing};
 use crate::input::Input;
 use crate::lease::Lease;
+use crate::lease_guard::LeaseGuard;
 use crate::liveness::Liveness;
 use crate::losses::Losses;
 use crate::membership::Membership;
@@ -62,6 +63,9 @@ enum Role {
 struct Named {
     shared: NodeState,
     protocols: Protocols,
+    /// Last, so that node recordings without it still open.
+    #[serde(default, deserialize_with = "LeaseGuard::deserialize_if_present")]
+    lease_guard: LeaseGuard,
 }
 
 impl Node {
@@ -191,7 +195,10 @@ impl Node {
             chain,
             losses,
         };
-        Self { now: Instant::ZERO, role: Role::Named(Box::new(Named { shared, protocols })) }
+        Self {
+            now: Instant::ZERO,
+            role: Role::Named(Box::new(Named { shared, protocols, lease_guard: LeaseGuard::new() })),
+        }
     }
 
     /// Takes one input at time `now` and appends what must happen next to `effects`.
@@ -294,6 +301,17 @@ impl Node {
         }
     }
 
+    /// Members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's, or that run release
+    /// 0.1.0. No read lease is granted to such a member, or to any member while it is a voter.
+    pub fn members_with_other_lease_settings(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Named(named) => {
+                named.lease_guard.mismatched().filter(|peer| named.shared.cluster.names(*peer)).collect()
+            }
+            Role::ShutOut { .. } => Vec::new(),
+        }
+    }
+
     /// The largest stamp that this node's clock has shown, for oracles and metrics.
     pub fn clock(&self) -> Option<Hlc> {
         match &self.role {
@@ -348,6 +366,24 @@ impl Node {
     pub fn lost(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         let named = if let Role::Named(named) = &self.role { Some(named) } else { None };
         named.into_iter().flat_map(|named| named.shared.lost.keys().copied())
+    }
+
+    /// The changes that a scan of this node's stored rows of a partition would miss: chain updates that are still in the
+    /// chain's log. Each key maps to whether it exists. Call it before the scan, since updates move to the rows at any time.
+    ///
+    /// `None` unless this node holds an in-sync replica of the partition.
+    pub fn unapplied_keys(&self, group: GroupId, partition: PartitionId) -> Option<BTreeMap<Key, bool>> {
+        let Role::Named(named) = &self.role else { return None };
+        let (shared, place) = (&named.shared, (group, partition));
+        let is_in_sync = self.standing() == Standing::Member
+            && shared.cluster.could_name(group, partition)
+            && shared.cluster.replicas(group, partition).old_homes().any(|home| home.node == shared.me && home.counted)
+            && !shared.lost.contains_key(&place);
+        match is_in_sync {
+            true if shared.cluster.is_chain(group) => named.protocols.chain.unapplied_keys(place),
+            true => Some(BTreeMap::new()),
+            false => None,
+        }
     }
 
     /// Homes with which this node was found to hold the same of everything, and when that was.
@@ -413,11 +449,11 @@ fn blank(told: &mut bool, input: Input, effects: &mut Effects) {
 
 impl Named {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols } = self;
+        let Self { shared, protocols, lease_guard } = self;
         shared.stamps.look_at_wall(now, &shared.config);
         shared.walls.begin(now);
         let concerns_identity = Identity::is_concerned_by(&input);
-        let cx = &mut Context { now, shared, effects };
+        let cx = &mut Context { now, shared, lease_guard, effects };
         protocols.on_input(cx, input);
         // What we said to ourselves is heard before the input ends.
         while let Some(said) = cx.shared.to_self.pop_front() {

@@ -56,15 +56,7 @@ impl Protocols {
                 let known = Epoch(epoch.0.saturating_sub(1));
                 self.configuration.on_committed(cx, EntryId { term: Term(0), epoch }, known, change);
             }
-            Input::Propose { change } => {
-                // Nobody speaks before its boot is durable. Whoever wants the change asks again.
-                if self.identity.standing() == Standing::Member {
-                    if matches!(change, Change::Alone(_)) {
-                        Identity::doubt_peers(cx);
-                    }
-                    self.config_log.propose(cx, change);
-                }
-            }
+            Input::Propose { change } => self.on_propose(cx, change),
             Input::ClientGone { call } => self.coordinator.on_client_gone(cx, call),
             Input::Message { from, message } => {
                 cx.shared.liveness.spoke(from, cx.now.monotonic);
@@ -110,6 +102,20 @@ impl Protocols {
                     self.on_timeout(cx, timer);
                 }
             }
+        }
+    }
+
+    fn on_propose(&mut self, cx: &mut Context<'_>, change: Change) {
+        match (self.identity.standing(), &change) {
+            (Standing::Member, _) => {
+                if matches!(change, Change::Alone(_)) {
+                    Identity::doubt_peers(cx);
+                }
+                self.config_log.propose(cx, change);
+            }
+            (Standing::Returning, Change::Alone(voter)) => self.identity.force_return(cx, *voter),
+            // Only a member proposes. The caller sees that nothing changed and asks again.
+            _ => {}
         }
     }
 
@@ -182,7 +188,11 @@ impl Protocols {
 
     fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         match token.owner {
-            Owner::Identity => self.identity.on_stored(cx, token, outcome),
+            Owner::Identity => {
+                if let Some(voter) = self.identity.on_stored(cx, token, outcome) {
+                    self.on_propose(cx, Change::Alone(voter));
+                }
+            }
             Owner::Configuration => {
                 let Reconfigured { partitions, members } = self.configuration.on_stored(cx, token, outcome);
                 self.identity.on_members_changed(cx, &members);

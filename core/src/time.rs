@@ -63,6 +63,10 @@ impl Duration {
     pub const fn as_micros(self) -> u64 {
         self.0
     }
+    /// By how much the monotonic clocks of two nodes may differ over this span: 1 % and a millisecond.
+    pub(crate) const fn clock_drift(self) -> Self {
+        Self(self.0 / 100 + 1_000)
+    }
 }
 
 impl WallTime {

@@ -289,6 +289,19 @@ impl Link {
         self.updates.range(..=self.committed).rev().map(|(_, held)| &held.update).find(of_key)
     }
 
+    /// Whether each key with a pending update exists. An update that is not known here to be committed may have been
+    /// acknowledged already or may never be, so an uncommitted write counts and an uncommitted delete does not.
+    pub(super) fn unapplied_keys(&self) -> BTreeMap<Key, bool> {
+        let changes = self.updates.iter().filter_map(|(place, Held { update, .. })| {
+            let exists = matches!(update.content.as_ref()?, Content::Value(_));
+            (exists || *place <= self.committed).then(|| (update.key.clone(), exists))
+        });
+        let mut keys = BTreeMap::new();
+        // In order, so that the last change of a key wins.
+        keys.extend(changes);
+        keys
+    }
+
     /// What a key holds by an update.
     pub(super) fn held_by(update: &Update) -> Option<(Version, Content)> {
         update.content.clone().map(|content| (update.version, content))

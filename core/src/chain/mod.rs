@@ -169,6 +169,11 @@ impl Chain {
         self.links.values().any(|link| link.stage == Stage::Opening || !link.updates.is_empty())
     }
 
+    /// See [`crate::Node::unapplied_keys`].
+    pub(crate) fn unapplied_keys(&self, place: Place) -> Option<BTreeMap<Key, bool>> {
+        self.links.get(&place).filter(|link| link.stage == Stage::Open).map(Link::unapplied_keys)
+    }
+
     /// Requests of clients that have no answer yet.
     pub(crate) fn open_requests(&self) -> usize {
         self.requests.len()

@@ -39,6 +39,7 @@ impl ConfigLog {
         if self.heard.is_none() {
             self.heard = Some(cx.instant());
             self.be_patient(cx);
+            Self::expect_leases(cx);
         }
         if matches!(self.role, Role::Leader(_)) || !counts && cx.shared.cluster.as_voter(cx.shared.me).is_none() {
             return;
@@ -91,6 +92,10 @@ impl ConfigLog {
         (asked, last): (Term, EntryId),
         (is_trial, is_called): (bool, bool),
     ) {
+        // A leader transfers leadership only when that is safe.
+        if !is_called && cx.lease_guard.is_unsafe_leader(from, cx.instant()) {
+            return;
+        }
         let shortest = cx.shared.config.election_timeout;
         let hears = |heard| cx.instant() < heard + shortest || matches!(self.role, Role::Leader(_));
         if self.heard.is_none_or(|heard| !is_called && hears(heard)) {

@@ -26,6 +26,9 @@ impl ConfigLog {
         if !matches!(self.role, Role::Follower { leader: Some(leader) } if leader == from) {
             self.follow(Some(from));
         }
+        if !cx.lease_guard.is_mismatched(from) {
+            Self::expect_leases(cx);
+        }
         self.heard = Some(cx.instant());
         self.be_patient(cx);
         true

@@ -6,13 +6,14 @@
 //!
 //! A leader that has asked another one to lead in its place gives no lease any more: that word may come at any time.
 //!
+//! All of this assumes equal settings; [`crate::lease_guard`] covers nodes whose settings differ.
+//!
 //! Source: Ongaro's thesis, 6.4.1, for the time in which nobody else can lead.
 
 use super::{ConfigLog, Role};
 use crate::cluster::Change;
 use crate::context::Context;
 use crate::id::{Epoch, NodeId};
-use crate::lease::drift;
 use crate::message::{Body, ConfigLogMessage};
 use crate::reach::{marks, sometimes};
 use crate::time::{Duration, Instant};
@@ -52,19 +53,35 @@ impl ConfigLog {
     pub(super) fn on_ask_lease(&mut self, cx: &mut Context<'_>, from: NodeId, name: u64) {
         let (now, lease, patience) = (cx.instant(), cx.shared.config.lease, cx.shared.config.election_timeout);
         let since = self.book.last().epoch;
-        let is_sure = self.heard_by_majority(cx).is_some_and(|sent| now + drift(patience) < sent + patience);
+        let is_sure = self.heard_by_majority(cx).is_some_and(|sent| now + patience.clock_drift() < sent + patience);
+        let is_mismatched = cx.lease_guard.is_mismatched(from)
+            || self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_mismatched(voter.node));
         let Role::Leader(led) = &mut self.role else { return };
         let Granted { until, closing, has_called, .. } = &mut led.granted;
-        if !is_sure || *has_called || closing.get(&from).is_some_and(|until| now < *until) {
+        if !is_sure || is_mismatched || *has_called || closing.get(&from).is_some_and(|until| now < *until) {
             return sometimes!(cx, "granting: somebody gets no lease");
         }
-        until.insert(from, now + lease + drift(lease));
+        until.insert(from, now + lease + lease.clock_drift());
+        cx.lease_guard.extend(now + lease + lease.clock_drift());
         cx.send(from, Body::ConfigLog(ConfigLogMessage::Lease { name, since }));
     }
 
-    pub(super) fn on_lease(cx: &mut Context<'_>, name: u64, since: Epoch) {
-        let config = &cx.shared.config;
-        cx.shared.lease.given(name, since, config);
+    pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, name: u64, since: Epoch) {
+        // A leader of release 0.1.0 grants without comparing settings.
+        if !cx.lease_guard.is_mismatched(from) {
+            cx.shared.lease.given(name, since, &cx.shared.config);
+        }
+    }
+
+    /// From now on some leader may rely on this node to grant leases, or may have done so until now.
+    pub(super) fn expect_leases(cx: &mut Context<'_>) {
+        cx.lease_guard.extend(cx.instant() + cx.shared.config.lease_horizon());
+    }
+
+    /// Whether a change of the voter set could leave a majority that knows nothing of an outstanding lease. One change
+    /// cannot, since adjacent majorities intersect, so it is enough to check the current voters before each.
+    pub(super) fn must_keep_voters(&self, cx: &Context<'_>) -> bool {
+        self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_unsafe_leader(voter.node, cx.instant()))
     }
 
     /// Whether nobody whom a change leaves out of a chain may still hold a lease.
@@ -76,7 +93,7 @@ impl ConfigLog {
         }
         // Which members a step leaves out follows from what the changes before it say.
         let is_read = cx.shared.cluster.epoch() == self.book.last().epoch;
-        let (now, span) = (cx.instant(), lease + drift(lease));
+        let (now, span) = (cx.instant(), lease + lease.clock_drift());
         let Role::Leader(led) = &mut self.role else { return false };
         let Granted { since, until, closing, .. } = &mut led.granted;
         let mut may = is_read && now >= *since + span;

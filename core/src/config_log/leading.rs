@@ -57,6 +57,7 @@ impl ConfigLog {
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
         let (term, last) = (self.term(), self.book.last());
         let first = last.epoch.next();
+        Self::expect_leases(cx);
         self.role =
             Role::Leader(Led { first, voters: BTreeMap::new(), granted: Granted::new(cx.instant()), balanced: None });
         cx.shared.timers.cancel(ConfigLogTimer::Election);
@@ -261,7 +262,7 @@ impl ConfigLog {
         if unread.into_iter().any(is_on_its_way) {
             return sometimes!(cx, "leading: something is proposed again");
         }
-        if !self.may_leave_out(cx, &change) {
+        if !self.may_leave_out(cx, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
             return;
         }
         let entry = Entry { term: self.term(), known, change };
@@ -307,7 +308,8 @@ impl ConfigLog {
         let Role::Leader(Led { voters, .. }) = &self.role else { return false };
         let last = self.book.last().epoch;
         let can_lead = |(node, led): &(&NodeId, &Follower)| {
-            led.has >= last && !cx.shared.cluster.is_leaving(**node) && self.is_there(cx, **node)
+            let is_safe = !cx.lease_guard.is_unsafe_leader(**node, cx.instant());
+            is_safe && led.has >= last && !cx.shared.cluster.is_leaving(**node) && self.is_there(cx, **node)
         };
         let heirs: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
         if heirs.is_empty() {
@@ -331,7 +333,11 @@ impl ConfigLog {
         if !self.is_voter(cx.shared, me) {
             return self.give_up(cx);
         }
-        let most = usize::from(cx.shared.config.voters_max);
+        // After forced recovery, another restarted survivor is reachable but cannot vote until a majority of the members is
+        // back. As the second voter it would block the admissions that bring them back.
+        let has_majority = 2 * (cx.shared.accepted.len() + 1) > cx.shared.cluster.members_len();
+        let may_grow = has_majority || cx.shared.cluster.voters().len() > 1;
+        let most = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
         if let Some(all) = cx.shared.cluster.next_voters(most, me, |node| self.keeps_up(cx, node)) {
             sometimes!(cx, "leading: a voter comes or goes");

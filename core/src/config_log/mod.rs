@@ -122,7 +122,7 @@ impl ConfigLog {
             }
             ConfigLogMessage::Heard { term, sent } => self.on_heard(cx, from, term, sent),
             ConfigLogMessage::AskLease { name } => self.on_ask_lease(cx, from, name),
-            ConfigLogMessage::Lease { name, since } => Self::on_lease(cx, name, since),
+            ConfigLogMessage::Lease { name, since } => Self::on_lease(cx, from, name, since),
             ConfigLogMessage::Propose { known, change, is_passed_on } => {
                 if !is_passed_on {
                     // Whoever wants something by an old state of things is told what has changed: nobody else may speak to it.

@@ -33,7 +33,7 @@
 
 mod peers;
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, Voter};
 use crate::context::{Context, NodeState, is_durable};
 use crate::durable::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::effect::{BlankReason, ConfigurationNotice, IdentityNotice, Unavailable};
@@ -104,6 +104,8 @@ enum Purpose {
     Remember { peer: NodeId, known: KnownPeer, lineage: u64 },
     /// That nobody knows of anything that this disk has lost: then we count.
     Return,
+    /// The same on an operator's order, without a majority: then this node becomes the only voter.
+    ForcedReturn(Voter),
 }
 
 impl Identity {
@@ -148,7 +150,8 @@ impl Identity {
 
     /// A new boot begins: nothing is said before its counter, and for a new life the identity, are durable.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
-        self.nonce = cx.draw();
+        let random = cx.draw();
+        self.nonce = cx.lease_guard.boot_nonce(random, &cx.shared.config);
         if self.lineage.is_over() {
             self.lineage = Lineage { mark: self.nonce, since: self.recovered, has_counted: false };
         }
@@ -167,14 +170,26 @@ impl Identity {
         IdentityRecord { me: cx.shared.me, incarnation, founding: cx.shared.cluster.founding().clone(), stage }
     }
 
-    /// Something we made durable is, or could not be.
-    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+    /// Something we made durable is, or could not be. Returns this node as a voter once [`Self::force_return`] is complete.
+    pub(crate) fn on_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: StoreToken,
+        outcome: StoreOutcome,
+    ) -> Option<Voter> {
         let purpose = self.pending.remove(&token).expect("storage ends what was asked for, once");
-        let durable = is_durable(&outcome);
+        let forced = if let Purpose::ForcedReturn(voter) = purpose { Some(voter) } else { None };
+        self.on_outcome(cx, purpose, is_durable(&outcome));
+        forced.filter(|_| self.standing == Standing::Member)
+    }
+
+    fn on_outcome(&mut self, cx: &mut Context<'_>, purpose: Purpose, durable: bool) {
         sometimes!(cx, !durable, "identity: could not be made durable");
         match purpose {
             // The disk is full before we have begun. Try again when we introduce ourselves.
-            Purpose::Start | Purpose::Complete | Purpose::Return if !durable => self.introduce_later(cx),
+            Purpose::Start | Purpose::Complete | Purpose::Return | Purpose::ForcedReturn(_) if !durable => {
+                self.introduce_later(cx)
+            }
             Purpose::Start => {
                 self.standing = match self.stage {
                     IdentityStage::Founding => Standing::Founding,
@@ -191,8 +206,8 @@ impl Identity {
                 self.speak(cx);
             }
             // Refused meanwhile, perhaps.
-            Purpose::Return if self.standing != Standing::Returning => {}
-            Purpose::Return => {
+            Purpose::Return | Purpose::ForcedReturn(_) if self.standing != Standing::Returning => {}
+            Purpose::Return | Purpose::ForcedReturn(_) => {
                 self.standing = Standing::Member;
                 cx.notice(IdentityNotice::Ready);
             }
@@ -296,6 +311,17 @@ impl Identity {
             let lineage = Lineage { has_counted: true, ..self.lineage };
             let token = cx.persist(Owner::Identity, Fact::Lineage(lineage));
             self.pending.insert(token, Purpose::Return);
+        }
+    }
+
+    /// Forced recovery: a restarted node serves without the majority that would confirm that its disk is current. That
+    /// majority is gone, and the operator accepts the loss. A node that a peer has refused stays fenced.
+    pub(crate) fn force_return(&mut self, cx: &mut Context<'_>, voter: Voter) {
+        let is_this_node = cx.shared.cluster.as_voter(cx.shared.me) == Some(voter);
+        let is_pending = |purpose: &Purpose| matches!(purpose, Purpose::Return | Purpose::ForcedReturn(_));
+        if self.standing == Standing::Returning && is_this_node && !self.pending.values().any(is_pending) {
+            let token = cx.persist(Owner::Identity, Fact::Lineage(Lineage { has_counted: true, ..self.lineage }));
+            self.pending.insert(token, Purpose::ForcedReturn(voter));
         }
     }
 

@@ -191,7 +191,11 @@ impl Identity {
     fn under_way(&self, of: NodeId) -> impl Iterator<Item = KnownPeer> {
         self.pending.values().filter_map(move |purpose| match purpose {
             Purpose::Remember { peer, known, .. } if *peer == of => Some(*known),
-            Purpose::Remember { .. } | Purpose::Start | Purpose::Complete | Purpose::Return => None,
+            Purpose::Remember { .. }
+            | Purpose::Start
+            | Purpose::Complete
+            | Purpose::Return
+            | Purpose::ForcedReturn(_) => None,
         })
     }
 
@@ -199,7 +203,7 @@ impl Identity {
     fn is_other_disk(&self, peer: NodeId, life: Incarnation, lineage: u64) -> bool {
         let under_way = |purpose: &Purpose| match purpose {
             Purpose::Remember { peer: other, lineage: of, .. } => (*other, *of) == (peer, lineage),
-            Purpose::Start | Purpose::Complete | Purpose::Return => false,
+            Purpose::Start | Purpose::Complete | Purpose::Return | Purpose::ForcedReturn(_) => false,
         };
         let accepted = self.logs.get(&(peer, life)).and_then(|log| log.disk);
         accepted.is_some_and(|known| known != lineage) && !self.pending.values().any(under_way)
@@ -255,6 +259,7 @@ impl Identity {
             return;
         }
         self.remembered.insert(peer, known);
+        cx.lease_guard.on_accept(peer, nonce, &cx.shared.config);
         let before = cx.shared.accepted.insert(peer, (incarnation, boot));
         cx.send(peer, Body::Identity(IdentityMessage::Known { boot, nonce }));
         if before == Some((incarnation, boot)) {

@@ -8,6 +8,7 @@ mod expiry;
 mod forwarding;
 mod hints;
 mod introductions;
+mod leases;
 mod membership;
 mod once;
 mod protocols;

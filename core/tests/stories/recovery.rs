@@ -129,6 +129,44 @@ fn who_was_left_out_of_a_chain_has_more_than_an_empty_disk() {
     recovers(cluster);
 }
 
+#[test]
+fn restarted_survivor_recovers_without_a_majority() {
+    let mut cluster = written();
+    cluster.crash(1);
+    wipe_the_others(&mut cluster);
+    // The second restart comes before the other members are admitted again.
+    for _ in 0..2 {
+        cluster.crash(1);
+        cluster.restart(1);
+        cluster.run_for(Duration::from_secs(5));
+        cluster.propose(1, &Change::Nothing);
+        cluster.propose(1, &Change::Alone(state(&cluster).as_voter(NodeId(2)).unwrap()));
+        assert_eq!(node(&cluster, 1).standing(), Standing::Returning, "only its own forced recovery ends the wait");
+        cluster.propose(1, &alone(&cluster));
+        assert_eq!(node(&cluster, 1).leader().1, Some(NodeId(1)));
+    }
+    recovers(cluster);
+}
+
+#[test]
+fn second_restarted_survivor_returns_once_the_lost_members_are_admitted() {
+    let mut cluster = Cluster::deciding(5);
+    cluster.run_for(SECOND);
+    (1..=5).for_each(|id| cluster.crash(id));
+    (3..=5).for_each(|id| cluster.come_back_blank(id, 777 + u64::from(id)));
+    (1..=2).for_each(|id| cluster.restart(id));
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(node(&cluster, 2).standing(), Standing::Returning);
+    cluster.propose(1, &alone(&cluster));
+    for id in 3..=5 {
+        cluster.run_for(SECOND);
+        admit(&mut cluster, id);
+    }
+    cluster.run_for(Duration::from_secs(10));
+    assert_eq!([1, 2, 3, 4, 5].map(|id| node(&cluster, id).standing()), [Standing::Member; 5]);
+    assert_eq!(state(&cluster).voters().len(), 5);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 

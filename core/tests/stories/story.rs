@@ -225,6 +225,11 @@ impl Cluster {
         self.hosts.get_mut(&id).unwrap().unheard = Some(Vec::new());
     }
 
+    /// The inputs that wait for a stopped process.
+    pub(crate) fn unheard(&self, id: u32) -> &[Input] {
+        self.hosts[&id].unheard.as_deref().expect("it stands still")
+    }
+
     /// It looks at its clock first, and then hears all that was said.
     pub(crate) fn proceed(&mut self, id: u32) {
         let unheard = self.hosts.get_mut(&id).unwrap().unheard.take().expect("it stands still");
@@ -414,11 +419,15 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, id: u32) {
+        self.restart_with(id, self.config.clone());
+    }
+
+    pub(crate) fn restart_with(&mut self, id: u32, config: Config) {
         let host = self.hosts.get_mut(&id).unwrap();
         let (facts, position) = (store::facts(&host.disk).unwrap(), LogPosition(host.disk.applied().0));
         // No two processes draw the same.
         host.starts += 1;
-        host.node = Node::recover(self.config.clone(), 40 + u64::from(id) + 100 * host.starts, &facts, position);
+        host.node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);
         host.up = true;
         // A new boot's clock starts anew in no story: all share one.
         self.begin(id);
