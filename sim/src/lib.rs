@@ -9,6 +9,7 @@
 //! |---|---|
 //! | plan.rs, plan/ | drawing plans: scenarios, and the swarm of what each seed switches on |
 //! | run.rs, report.rs, keys.rs, history.rs | one run, from a plan to a report; its keys, and what clients saw of them |
+//! | node_settings.rs | timeouts that differ between nodes |
 //! | world/ | the loop, and what it turns: machines, network, clients, faults, the two phases |
 //! | oracle/ | what must be true: one file per promise |
 //! | deed.rs | what follows from an event, in words |
@@ -28,6 +29,7 @@ pub mod exhaustive;
 mod explain;
 mod history;
 mod keys;
+mod node_settings;
 mod oracle;
 pub mod plan;
 mod report;

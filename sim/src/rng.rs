@@ -59,6 +59,8 @@ pub(crate) enum Purpose {
     Gossip = 21,
     /// Drawing plans: voters whose logs and terms differ.
     Rivals = 22,
+    /// The timeouts of each process, where a plan leaves them open.
+    NodeSettings = 23,
 }
 
 /// A stream of chance.

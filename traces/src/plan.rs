@@ -194,11 +194,44 @@ pub struct Patience {
     /// How often a node asks another one whether it is there; never, if 0.
     #[serde(default)]
     pub probe: u64,
-    /// How long a member of a chain may answer reads alone after it has asked for that; never, if 0.
-    #[serde(default)]
+    /// How long a member of a chain may answer reads alone after it has asked for that; never, if 0. See also
+    /// [`Self::LEASE_PER_NODE`].
+    #[serde(default, with = "lease")]
     pub lease: u64,
     /// How long a client waits for an answer before it gives up.
     pub client: u64,
+}
+
+impl Patience {
+    /// A value of [`Self::lease`], written `"per-node"` in a trace: every process draws its own lease timeout, and an
+    /// election timeout of at least [`Self::election`], from the plan's seed.
+    pub const LEASE_PER_NODE: u64 = u64::MAX;
+}
+
+/// A lease in a trace: microseconds or `"per-node"`.
+mod lease {
+    use super::Patience;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use serde_json::Value;
+
+    const PER_NODE: &str = "per-node";
+
+    pub(super) fn serialize<S: Serializer>(lease: &u64, to: S) -> Result<S::Ok, S::Error> {
+        match *lease {
+            Patience::LEASE_PER_NODE if to.is_human_readable() => to.serialize_str(PER_NODE),
+            micros => to.serialize_u64(micros),
+        }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        if !from.is_human_readable() {
+            return u64::deserialize(from);
+        }
+        let value = Value::deserialize(from)?;
+        let lease = if value == PER_NODE { Some(Patience::LEASE_PER_NODE) } else { value.as_u64() };
+        lease.ok_or_else(|| D::Error::custom("a lease is a number of microseconds or \"per-node\""))
+    }
 }
 
 /// What nodes keep unless they are told otherwise, as in traces of the time before there were siblings.

@@ -113,7 +113,8 @@ impl Traffic {
         // Whoever comes back joins the chain of each partition by itself.
         let has_chains = cluster.keyspaces.iter().any(|space| space.mode.rules().versions == Versions::Head);
         let partitions = if has_chains { cluster.partitions.into() } else { 1 };
-        let &Patience { probe, repair, election, lease, resend, .. } = patience;
+        let &Patience { probe, repair, election, resend, .. } = patience;
+        let lease = crate::node_settings::shortest_lease(patience);
         let (nodes, keys, notes) = (nodes as u64, keys as u64, 6 * nodes as u64 * u64::from(cluster.partitions));
         Self { nodes, keys, probe, repair, election, lease, resend, partitions, notes }
     }

@@ -8,7 +8,7 @@ use crate::rng::Stream;
 use quorate_core::id::NodeId;
 use quorate_core::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Do, Fault, FaultKind, FaultRecord, Level, Op, Plan};
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Do, Fault, FaultKind, FaultRecord, Level, Op, Patience, Plan};
 
 /// What costs a disk for good, or makes it lie.
 pub(super) fn is_harm(kind: FaultKind) -> bool {
@@ -79,6 +79,9 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let slows = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
     if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(slows)) {
         *within += 110 * plan.shape.patience.election;
+    }
+    if plan.shape.patience.lease > 0 && options.scenario != Scenario::SlowClock && stream.one_in(2) {
+        plan.shape.patience.lease = Patience::LEASE_PER_NODE;
     }
     if !options.leases {
         plan.shape.patience.lease = 0;

@@ -1,5 +1,6 @@
 //! From a plan's words to the core's: founding record and configuration.
 
+use crate::node_settings;
 use bytes::Bytes;
 use quorate_core::config::{Config, Founding, Member};
 use quorate_core::id::{ClusterId, NodeId};
@@ -56,7 +57,7 @@ pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
         refill_share: Config::default().refill_share,
         repair_interval: micros(patience.repair),
         election_timeout: micros(patience.election),
-        lease: micros(patience.lease),
+        lease: micros(node_settings::shortest_lease(patience)),
         voters_max: patience.voters_max,
         moves_max: MOVES_MAX,
         probe_interval: micros(patience.probe),

@@ -31,6 +31,9 @@ pub(crate) struct Host {
     pub(crate) process: Process,
     /// Counts processes: what was meant for an earlier one is dropped.
     pub(crate) generation: u32,
+    /// The configuration of its last process, and when that process ended.
+    pub(crate) config: Option<Config>,
+    pub(crate) stopped_at: u64,
     /// Until when it stands still, and what has come in meanwhile; or what waits in line while it is slow.
     pub(crate) paused_until: Option<u64>,
     pub(crate) backlog: VecDeque<Event>,
@@ -151,6 +154,8 @@ impl Host {
             stream: Stream::new(seed, Purpose::Disk, u64::from(index)),
             process: Process::Down { tree: SimTree::default() },
             generation: 0,
+            config: None,
+            stopped_at: 0,
             paused_until: None,
             backlog: VecDeque::new(),
             slow_by: 0,

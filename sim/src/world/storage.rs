@@ -7,8 +7,10 @@ use super::event::Event;
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
 use super::turn::{refused, writes_shown};
+use crate::node_settings;
 use crate::oracle::Seen;
 use quorate_core::Input;
+use quorate_core::config::Config;
 use quorate_core::durable::StoreOutcome;
 use quorate_core::id::StoreToken;
 use quorate_core::store::OpenError;
@@ -231,6 +233,7 @@ impl Hosts {
             }
         }
         self.all[node].die(fate);
+        self.all[node].stopped_at = cx.now;
         cx.see(Seen::Forgot { node });
         cx.said.push(Said::Reset { node: node as u32 });
         if let Some((recorded, trace)) = &mut self.recording
@@ -246,15 +249,20 @@ impl Hosts {
 
     /// A process begins.
     pub(crate) fn start(&mut self, cx: &mut Context, node: usize) {
-        let (founding, config, shape) = (&self.founding, &self.config, &cx.plan.shape);
+        let (founding, shape) = (&self.founding, &cx.plan.shape);
         let host = &mut self.all[node];
+        // A host may change the settings only after the leases of the last process have expired.
+        let is_binding = |last: &Config| cx.now < host.stopped_at + last.lease_horizon().as_micros();
+        let last = host.config.take().filter(is_binding);
+        let config = last.unwrap_or_else(|| node_settings::draw(shape, &self.config, node, host.generation));
+        host.config = Some(config.clone());
         // Whoever had been a member and finds an empty disk may be started as new by mistake: its peers must notice.
         let mistaken = host.was_member && host.stream.one_in(2);
         let empty = match host.is_founder && !mistaken {
             true => EmptyDisk::Found,
             false => EmptyDisk::StayBlank,
         };
-        match host.start(founding, config, &shape.disk, shape.seed, empty) {
+        match host.start(founding, &config, &shape.disk, shape.seed, empty) {
             Ok((start, lost)) => self.started(cx, node, start, &lost),
             Err(error) => self.not_started(cx, node, error),
         }

@@ -1,0 +1,39 @@
+//! Per-node lease and election timeouts, for plans with [`Patience::LEASE_PER_NODE`].
+//!
+//! Every process draws its own values, so nodes disagree with each other and with their own previous run. Most draw the
+//! same pair, since leases are granted only among nodes that agree.
+
+use crate::rng::{Purpose, Stream};
+use quorate_core::config::Config;
+use quorate_core::time::Duration;
+use quorate_traces::{Patience, Shape};
+
+/// Lease lengths, in sixths of the plan's election timeout.
+const LEASE_SIXTHS: [u64; 4] = [1, 5, 20, 60];
+
+/// The shortest lease that any node of the plan may use, in microseconds; 0 if none does.
+pub(crate) fn shortest_lease(patience: &Patience) -> u64 {
+    match patience.lease {
+        Patience::LEASE_PER_NODE => patience.election.saturating_mul(LEASE_SIXTHS[0]) / 6,
+        lease => lease,
+    }
+}
+
+/// The configuration of the process that starts on machine `node` after `generation` earlier ones.
+pub(crate) fn draw(shape: &Shape, shared: &Config, node: usize, generation: u32) -> Config {
+    if shape.patience.lease != Patience::LEASE_PER_NODE {
+        return shared.clone();
+    }
+    let common = &mut Stream::new(shape.seed, Purpose::NodeSettings, 0);
+    let (mut lease_sixths, mut elections) = (common.pick(&LEASE_SIXTHS), common.pick(&[1, 1, 3]));
+    let own = &mut Stream::new(shape.seed, Purpose::NodeSettings, (node as u64 + 1) << 32 | u64::from(generation));
+    match own.below(12) {
+        0 => lease_sixths = 0,
+        1 | 2 => lease_sixths = own.pick(&LEASE_SIXTHS),
+        3 => elections = own.pick(&[1, 2, 3]),
+        _ => {}
+    }
+    let scaled =
+        |sixths: u64| Duration::from_micros(shape.patience.election * sixths / 6).min(Config::REQUEST_TIMEOUT_LIMIT);
+    Config { lease: scaled(lease_sixths), election_timeout: scaled(6 * elections), ..shared.clone() }
+}
