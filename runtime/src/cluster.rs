@@ -210,6 +210,10 @@ impl ClusterView {
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.state.is_leaving(node)
     }
+    /// Whether a member is being removed as lost.
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
+        self.state.is_lost(node)
+    }
     /// What somebody is told who knows one address and wants to know the cluster.
     pub fn invitation(&self) -> Invitation {
         let known = self.state.rows().all().filter_map(|row| match row {
@@ -509,6 +513,10 @@ impl Cluster {
             if called.is_none_or(|called| called != name) {
                 return None;
             }
+            // A newcomer that was offered the same id as a member that joined before it is not that member.
+            if !view.founding().names(node) && card.as_ref().is_some_and(|card| card.name != name) {
+                return None;
+            }
             // It may have come back on another machine.
             let address = match (&card, known) {
                 (Some(card), Some(known)) if card.peer == known.peer => None,
@@ -536,6 +544,11 @@ impl Cluster {
         let view = self.view();
         let member = view.members.iter().find(|member| member.name == name);
         let Some(node) = member.map(|member| member.id) else { return Err(format!("no member is called '{name}'")) };
+        if is_lost && self.is_reachable(node) && !view.is_lost(node) {
+            return Err(format!(
+                "{name} is running, so it is not lost; nothing was changed. Remove it without LOST, or stop it first"
+            ));
+        }
         let change = Change::Leave { node, is_lost };
         let next = EntryId { epoch: view.state.epoch().next(), ..view.state.last_read() };
         match view.state.rows_of(next, view.state.epoch(), &change).1 {

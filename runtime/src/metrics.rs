@@ -40,9 +40,10 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quorate_core::effect::Outcome;
 use requests::Cells;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::storage::Space;
 use crate::trouble::{TroubleKind, Troubles};
@@ -79,6 +80,8 @@ macro_rules! metrics {
             cells: Cells,
             state_now: AtomicU8,
             why_blank: Mutex<Option<String>>,
+            /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
+            pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             /// What is wrong with the storage.
             pub troubles: Troubles,
             /// How busy the node was of late.
@@ -105,6 +108,7 @@ macro_rules! metrics {
                     cells: Cells::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
                     why_blank: Mutex::new(None),
+                    shared_settings: OnceLock::new(),
                     troubles: Troubles::default(),
                     load: Load::default(),
                     bad_ends: BadEnds::default(),

@@ -14,6 +14,7 @@
 
 mod aside;
 mod join;
+mod lease_settings;
 mod logging;
 mod process;
 mod recover;
@@ -44,7 +45,7 @@ use crate::disk::DirectoryError;
 use crate::driver::{Host, accept_clients};
 use crate::metrics::Metrics;
 use crate::peer::{PeerHost, Peers, call, listen};
-use crate::storage::{Failure, StartError};
+use crate::storage::{Engine, Failure, StartError};
 use crate::trouble::{TroubleKind, Troubles};
 use recover::{Recovered, recover};
 
@@ -73,7 +74,8 @@ pub struct Serving {
 pub enum Stopped<T> {
     /// Whoever runs it has asked for that.
     Asked(T),
-    /// Its operator has given up its data. It is to be started again at once: then it begins a new life, and asks for its place.
+    /// Its operator has given up its data, or another node took the id that it was joining with. It is to be started again at
+    /// once, and then asks to be admitted.
     ToRejoin,
 }
 
@@ -220,6 +222,7 @@ async fn serve_here<T>(
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     let begun = Instant::now();
+    metrics.shared_settings.get_or_init(|| settings.sections.shared());
     let clients = bind("clients", &settings.sections.listen.client).await?;
     let callers = bind("peers", &settings.sections.listen.peer).await?;
     let address = |listener: &TcpListener| {
@@ -230,7 +233,11 @@ async fn serve_here<T>(
     let mut stop = pin!(stop);
     let start = async {
         let settings = if settings.seeds.is_empty() { settings } else { join::join(settings, &clients).await };
-        recover_with_room(&settings, &wakeup, &metrics.troubles).await.map(|recovered| (settings, recovered))
+        let recovered = recover_with_room(&settings, &wakeup, &metrics.troubles).await?;
+        if matches!(recovered.engine, Engine::Disk(_)) {
+            lease_settings::adopt(settings.data_dir(), &settings.node).await;
+        }
+        Ok::<_, ServeError>((settings, recovered))
     };
     let (settings, Recovered { node, engine, replayed, founding }) = tokio::select! {
         biased;
@@ -263,6 +270,7 @@ async fn serve_here<T>(
         driven = &mut driving => return Err(ServeError::Storage(failure_of(driven))),
         reason = &mut stop => Stopped::Asked(reason),
         () = cluster.until_told_to_rejoin() => aside::order(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
+        () = join::until_id_is_taken(&settings, &cluster) => Stopped::ToRejoin,
     };
     accepting.abort();
     drain(&host, &mut driving, timeouts.drain.to_std()).await?;

@@ -79,7 +79,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
             "id": member.id.0, "name": member.name, "peer": member.peer,
             "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
             "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
-            "votes": cluster.is_voter(member.id),
+            "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
         });
         let known = if at == cluster.me() {
             json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
@@ -132,6 +132,8 @@ fn node(status: &Status, health: &Health) -> Value {
         "uptime_us": micros(status.started.elapsed()),
         "troubles": troubles,
         "refused": health.is_refused,
+        "bootstrapping": !health.awaited.is_empty(),
+        "settings": metrics.shared_settings.get(),
         "keys": metrics.keys.get(),
         "data_bytes": metrics.tree_bytes.get() + metrics.wal_kept_bytes.get(),
         "disk_free_bytes": space.free_bytes,

@@ -19,6 +19,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn standing(&self) -> Standing {
+        *self.standing.borrow()
+    }
+
     /// Resolves once this node is refused.
     pub async fn until_refused(&self) {
         let mut standing = self.standing.subscribe();

@@ -3,6 +3,7 @@
 
 use super::value::{Allowed, Filled, Setting, Share, Size, Span};
 use quorate_core::config::Config as NodeConfig;
+use std::collections::BTreeMap;
 
 macro_rules! sections {
     ($(
@@ -150,7 +151,8 @@ sections! {
         /// and ten times what a message and a write to the disk take.
         election: Span = Span::millis(300), Span::millis(50)..=Span::millis(60_000);
         /// For how long a member of a chain answers reads alone after it has asked for that; as long others wait before they go on
-        /// without it. 0 to 60 s; with 0 it asks all other members for each read, and no clock has to be trusted.
+        /// without it. 0 to 60 s; with 0 it asks all other members for each read, and no clock has to be trusted. Leases are used
+        /// only among members with equal values of this key and of timeouts.election.
         lease: Span = Span::millis(250), Span::millis(0)..=Span::millis(60_000);
         /// How often this node asks another one whether it is there; 0s means never, at most 60s.
         probe: Span = Span::millis(1_000), Span::millis(0)..=Span::millis(60_000);
@@ -246,6 +248,23 @@ sections! {
         level: String = "info".to_owned(), ["error", "warn", "info", "debug", "trace"];
         /// `human`, `json`, or `auto`: human on a terminal, otherwise JSON.
         format: String = "auto".to_owned(), ["auto", "human", "json"];
+    }
+}
+
+impl Sections {
+    /// The settings that should be equal on all members, with their values. Members that differ in them still work
+    /// together; `quorate cluster status` names the difference.
+    pub(crate) fn shared(&self) -> BTreeMap<String, String> {
+        let keys = [
+            ("cluster", "replace_after"),
+            ("cluster", "voters"),
+            ("storage", "max_value"),
+            ("timeouts", "clock_drift_max"),
+            ("timeouts", "election"),
+            ("timeouts", "lease"),
+        ];
+        let shown = |section, key| self.show(section, key).expect("the key exists").trim_matches('"').to_owned();
+        keys.into_iter().map(|(section, key)| (format!("{section}.{key}"), shown(section, key))).collect()
     }
 }
 

@@ -137,9 +137,9 @@ impl Clients {
     }
 
     /// The answer of a call about keys.
-    pub(super) fn listed(&mut self, id: ConnectionId, sequence: u64, listed: Listed) {
+    pub(super) fn listed(&mut self, id: ConnectionId, sequence: u64, listed: Result<Listed, String>) {
         let Some(place) = self.place(id) else { return };
-        self.table[place].session.listed(sequence, listed);
+        self.table[place].session.finish_listing(sequence, listed);
         self.mark(place);
     }
 

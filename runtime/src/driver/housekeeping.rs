@@ -32,6 +32,26 @@ impl Driver {
         }
     }
 
+    /// Logs when read leases stop or start again because of the members' settings.
+    fn watch_lease_settings(&mut self) {
+        let mismatched = self.node.members_with_other_lease_settings();
+        if mismatched == self.lease_mismatches {
+            return;
+        }
+        let names: Vec<String> = mismatched.iter().map(|member| self.cluster.view().name_of(*member)).collect();
+        if names.is_empty() {
+            info!(ev = "lease.settings", "all members have this node's timeouts.lease and timeouts.election again");
+        } else {
+            warn!(
+                ev = "lease.settings",
+                "members with another timeouts.lease or timeouts.election, or on release 0.1.0: {}; reads of chain keys may \
+                 take an extra round trip until all are equal",
+                names.join(", ")
+            );
+        }
+        self.lease_mismatches = mismatched;
+    }
+
     /// Gives members their places back whose disks were lost. What serves at a member's address is that member, so its old life is
     /// nowhere else. One node decides that, which a majority follows; and what it proposes they have to agree to.
     fn replace_lost(&mut self) {
@@ -57,6 +77,7 @@ impl Driver {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.clients.on_tick(self.now.monotonic);
         self.watch_peers();
+        self.watch_lease_settings();
         self.replace_lost();
         let (syncs, under_way) = self.engine.sync_times();
         syncs.iter().for_each(|sync| self.cluster.metrics.wal_sync_seconds.observe(sync.as_secs_f64()));

@@ -4,6 +4,8 @@
 //! bookmark; the key behind which the next answer goes on stands here, under that bookmark, until others have taken its place. Who comes
 //! back after that begins the partition again: so a key may be told twice, and none is left out that was there all the time.
 //!
+//! A replica that is not in sync fails the request. One that is in sync may still lack the latest writes.
+//!
 //! State: requests under way, and the last bookmarks.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +16,7 @@ use quorate_core::id::{CallId, Key, NodeId, Owner, StoreToken};
 use quorate_core::row::{RowKind, RowRange, RowValue};
 use quorate_core::time::WallTime;
 use quorate_core::version::{Hlc, Record};
-use quorate_core::who_missed;
+use quorate_core::{Standing, who_missed};
 
 use super::Driver;
 use super::callers::Caller;
@@ -45,6 +47,8 @@ pub(super) struct Listing {
     /// Which partition of all, and behind which key.
     pub(super) place: u32,
     after: Option<Bytes>,
+    /// Chain updates that were not in the stored rows when the current read began, and whether each key exists.
+    unapplied: BTreeMap<Key, bool>,
     looked_into: u32,
     keys: Vec<Bytes>,
     bytes: usize,
@@ -68,19 +72,12 @@ pub(super) enum Progress {
     Done(CallId, Listed),
 }
 
-impl Listing {
-    /// Whether only partitions count that this node leads.
-    pub(super) fn is_own_only(&self) -> bool {
-        self.wanted.own
-    }
-}
-
 impl Listings {
     pub(super) fn begin(&mut self, call: CallId, wanted: Wanted) -> Listing {
         let (place, bookmark) = ((wanted.cursor >> 32) as u32, wanted.cursor as u32);
         let after = self.bookmarks.iter().find(|(known, _)| *known == bookmark).map(|(_, key)| key.clone());
         let place = place.saturating_sub(1);
-        Listing { call, wanted, place, after, looked_into: 0, keys: Vec::new(), bytes: 0 }
+        Listing { call, wanted, place, after, unapplied: BTreeMap::new(), looked_into: 0, keys: Vec::new(), bytes: 0 }
     }
 
     /// Reads on in a partition.
@@ -121,9 +118,14 @@ impl Listings {
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
             return Err((listing.call, Listed::Unreadable));
         };
-        let mut rows = rows.into_iter();
-        for (key, value) in rows.by_ref() {
-            if is_there(&value, wall) && matches(&listing.wanted.pattern, &key) {
+        let mut page: BTreeMap<Bytes, bool> =
+            rows.into_iter().map(|(key, value)| (key, is_there(&value, wall))).collect();
+        let is_in_page =
+            |key: &Bytes| listing.after.as_ref() < Some(key) && resume.as_ref().is_none_or(|last| key <= last);
+        let unapplied = listing.unapplied.iter().map(|(key, exists)| (key.bytes().clone(), *exists));
+        page.extend(unapplied.filter(|(key, _)| is_in_page(key)));
+        for (key, exists) in page {
+            if exists && matches(&listing.wanted.pattern, &key) {
                 listing.bytes += key.len();
                 listing.keys.push(key.clone());
             }
@@ -166,29 +168,39 @@ impl Listing {
 }
 
 impl Driver {
-    /// Goes on with a list of keys, in the next partition that this node keeps.
+    /// Continues a listing in the next partition that this node must list. Fails if keys could be missing.
     pub(super) fn list(&mut self, mut listing: Listing) {
         let me = self.peers.me();
-        let range = self.node.cluster().and_then(|cluster| {
-            cluster.places().skip(listing.place as usize).find_map(|(group, partition)| {
-                let mut homes = cluster.replicas(group, partition).old_homes().map(|home| home.node);
-                let is_wanted = match listing.is_own_only() {
-                    true => homes.find(|home| *home == me || self.cluster.is_reachable(*home)) == Some(me),
-                    false => homes.any(|home| home == me),
-                };
-                if !is_wanted {
-                    listing.place += 1;
-                }
-                is_wanted.then(|| RowRange::data(group, partition))
-            })
-        });
-        match range {
-            Some(range) => {
-                let asked = self.listings.read(listing, range);
-                self.read(asked);
+        let Some(cluster) = self.node.cluster().filter(|_| self.node.standing() == Standing::Member) else {
+            return self.refuse_listing(listing.call, "this node is not serving");
+        };
+        let is_reachable = |replica: &NodeId| *replica == me || self.cluster.is_reachable(*replica);
+        let next = cluster.places().enumerate().skip(listing.place as usize).find(|&(_, (group, partition))| {
+            let mut replicas = cluster.replicas(group, partition).old_homes().map(|home| home.node);
+            match listing.wanted.own {
+                // No node would list a partition without a reachable replica, so every node reports it.
+                true => replicas.find(is_reachable).is_none_or(|owner| owner == me),
+                false => replicas.any(|replica| replica == me),
             }
-            None => self.listed(listing.end()),
+        });
+        let Some((place, (group, partition))) = next else { return self.listed(listing.end()) };
+        let Some(unapplied) = self.node.unapplied_keys(group, partition) else {
+            let reason = format!("this node has no in-sync replica of partition {}", partition.0);
+            return self.refuse_listing(listing.call, &reason);
+        };
+        // The bookmark belongs to a partition that has moved away since.
+        if place as u32 != listing.place {
+            listing.after = None;
         }
+        (listing.place, listing.unapplied) = (place as u32, unapplied);
+        let asked = self.listings.read(listing, RowRange::data(group, partition));
+        self.read(asked);
+    }
+
+    fn refuse_listing(&mut self, call: CallId, reason: &str) {
+        let Caller::Resp(id) = Caller::of(call);
+        let error = format!("TRYAGAIN {reason}, so the listing would be incomplete; see quorate cluster status");
+        self.clients.listed(id, call.sequence, Err(error));
     }
 
     /// Asks storage for rows that somebody wants to know of.
@@ -200,7 +212,7 @@ impl Driver {
 
     fn listed(&mut self, (call, listed): (CallId, Listed)) {
         let Caller::Resp(id) = Caller::of(call);
-        self.clients.listed(id, call.sequence, listed);
+        self.clients.listed(id, call.sequence, Ok(listed));
     }
 
     /// Looks among the notes of a key's partition.

@@ -12,13 +12,10 @@ impl Driver {
     pub(super) fn configured(&mut self, notice: &ConfigurationNotice) {
         if let Some(state) = self.node.cluster() {
             self.changes.observe(state, &self.cluster);
+            // Before the members change: the id that is offered to the next newcomer follows from the state.
+            self.cluster.set_state(state.clone());
         }
         match notice {
-            ConfigurationNotice::Configured { .. } | ConfigurationNotice::Learned { .. } => {
-                if let Some(state) = self.node.cluster() {
-                    self.cluster.set_state(state.clone());
-                }
-            }
             // Whoever has left is still there, to say so.
             ConfigurationNotice::Member { node, present: false, .. } if *node == self.peers.me() => {}
             ConfigurationNotice::Member { node, address, present } => {
@@ -33,7 +30,10 @@ impl Driver {
                 }
                 self.set_members(members);
             }
-            ConfigurationNotice::Gap { .. } | ConfigurationNotice::Unfit { .. } => {}
+            ConfigurationNotice::Configured { .. }
+            | ConfigurationNotice::Learned { .. }
+            | ConfigurationNotice::Gap { .. }
+            | ConfigurationNotice::Unfit { .. } => {}
         }
     }
 

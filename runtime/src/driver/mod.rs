@@ -147,6 +147,8 @@ struct Driver {
     hands_over: bool,
     /// After how long a member that has lost its disk gets its place back by itself; never, if zero.
     replace_after: Duration,
+    /// The members that were last logged as having other lease settings.
+    lease_mismatches: Vec<NodeId>,
     told: Told,
     changes: Changes,
     leadership: Leadership,
@@ -208,6 +210,7 @@ impl Host {
             failed: false,
             hands_over: false,
             replace_after: Duration::ZERO,
+            lease_mismatches: Vec::new(),
             told: Told::default(),
             stalls: Stalls::default(),
             pulse: Arc::default(),

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 use tracing::{debug, info, warn};
 
-use super::invitation::is_wanted;
+use super::invitation::{addressed_to, is_wanted};
 use super::link::{PeerHost, serve};
 use super::{GreetingError, prepare, read_hello};
 use crate::stream::Stream;
@@ -68,6 +68,10 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
             strangers.set(strangers.get() - 1);
             match greeted {
                 Ok(Some((peer, stream, buffer))) => serve(&*host, peer, stream, buffer).await,
+                // A newcomer asks every second until it is admitted.
+                Ok(None) if !told.borrow_mut().is_news("invited", Instant::now()) => {
+                    debug!(caller, "sent the member list")
+                }
                 Ok(None) => info!(ev = "peer.invited", caller, "somebody wanted to know who is in this cluster"),
                 Err(error) => {
                     note(&*host, &error);
@@ -134,7 +138,8 @@ async fn greet<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Option<(NodeI
     // Before we hang up, so that both logs can name what does not fit.
     stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
     if matches!(invited, Ok(true)) {
-        stream.write_all(&host.peers(|peers| peers.invitation())).await?;
+        let invitation = host.peers(|peers| addressed_to(&who.node, peers.invitation(), &peers.newcomers()));
+        stream.write_all(&invitation).await?;
         return Ok(None);
     }
     match invited.and(judged) {

@@ -5,6 +5,7 @@
 //!
 //! On the wire an invitation is a length of four bytes, little-endian, and so many bytes of JSON.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -126,6 +127,15 @@ impl Invitation {
         };
         tokio::time::timeout(PATIENCE, asking).await.unwrap_or(Err(InvitationError::Timeout))
     }
+}
+
+/// An encoded invitation for the node called `name`. It keeps the id that it is already waiting with, and is never
+/// offered the id of another of the waiting `newcomers`.
+pub(super) fn addressed_to(name: &str, invitation: &[u8], newcomers: &BTreeMap<u32, &str>) -> Vec<u8> {
+    let Ok(Some(general)) = Invitation::take(&mut BytesMut::from(invitation)) else { return invitation.to_vec() };
+    let own = newcomers.iter().find(|(_, waiting)| **waiting == name).map(|(id, _)| *id);
+    let unused = (general.free..).find(|id| !newcomers.contains_key(id));
+    Invitation { free: own.or(unused).expect("there are more ids than nodes"), ..general }.encode()
 }
 
 /// Whether a hello means this cluster, and asks for nothing but an invitation to it.

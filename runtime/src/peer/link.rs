@@ -220,8 +220,14 @@ impl Peers {
         self.invitation = invitation;
     }
 
-    pub(super) fn invitation(&self) -> Vec<u8> {
-        self.invitation.clone()
+    /// The names of the nodes that are connected and wait to be admitted, by the id that each asks for.
+    pub(super) fn newcomers(&self) -> BTreeMap<u32, &str> {
+        let guests = self.links.iter().filter(|(_, link)| link.is_guest);
+        guests.filter_map(|(id, link)| Some((id.0, link.applicant.split(' ').next()?))).collect()
+    }
+
+    pub(super) fn invitation(&self) -> &[u8] {
+        &self.invitation
     }
 
     /// Notified whenever [`Self::set_members`] was called.

@@ -387,24 +387,25 @@ impl Exchange {
     }
 
     /// Brings the answer.
-    pub(super) fn listed(&mut self, sequence: u64, listed: Listed) {
+    pub(super) fn listed(&mut self, sequence: u64, listed: Result<Listed, String>) {
         let (number, _) = slots::slot_and_part(sequence);
         let index = usize::try_from(number - self.first_slot).expect("fewer slots than bytes of memory");
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
-            Listed::Keys { cursor, keys } => {
+            Ok(Listed::Keys { cursor, keys }) => {
                 writer.array(2);
                 writer.bulk(cursor.to_string().as_bytes());
                 writer.array(keys.len());
                 keys.iter().for_each(|key| writer.bulk(key));
             }
-            Listed::Missed(homes) => {
+            Ok(Listed::Missed(homes)) => {
                 let view = self.endpoint.cluster.view();
                 writer.array(homes.len());
                 homes.iter().for_each(|home| writer.bulk(view.name_of(*home).as_bytes()));
             }
-            Listed::Unreadable => {
+            Err(error) => writer.error(&error),
+            Ok(Listed::Unreadable) => {
                 writer.error("ERR some keys of this node cannot be read; ask another, and see quorate cluster status")
             }
         }

@@ -6,6 +6,7 @@ use super::reply::Writer;
 use crate::cluster::{ClusterView, MemberView};
 use crate::health::{Health, PartitionHealth};
 use crate::peer::PeerState;
+use quorate_core::keyspace::{Keyspace, Levels, Regional};
 use std::rc::Rc;
 
 /// `Q.CLUSTER`.
@@ -15,7 +16,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
     let (verdict, summary) = cluster.metrics.summary(view.own_name(), &health);
     let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = health.partitions;
     exchange.reply(|writer| {
-        writer.map(8);
+        writer.map(9);
         texts(
             writer,
             &[
@@ -45,7 +46,21 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
         writer.bulk(b"members");
         writer.array(view.members().len());
         view.members().iter().for_each(|one| member(writer, one, &view, &health));
+        let least = view.founding().keyspaces().iter().map(write_quorum).min().unwrap_or(1);
+        numbers(writer, &[("write_quorum_min", least.into())]);
     });
+}
+
+/// A lower bound on the replicas that hold a write acknowledged at the keyspace's default level.
+fn write_quorum(keyspace: &Keyspace) -> u8 {
+    match (keyspace.rules().levels, keyspace.level) {
+        (Levels::Majority, _) => keyspace.n / 2 + 1,
+        (Levels::PerRequest, None) => keyspace.w,
+        (Levels::PerRequest, Some(Regional::LocalOne)) => 1,
+        (Levels::PerRequest, Some(Regional::LocalQuorum | Regional::EachQuorum)) => {
+            keyspace.regions.values().min().map_or(1, |replicas| replicas / 2 + 1)
+        }
+    }
 }
 
 fn member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {

@@ -9,6 +9,7 @@ use super::reply::REDIS_VERSION;
 use crate::cluster::{Cluster, Figures};
 use crate::peer::PeerFigures;
 use bytes::Bytes;
+use quorate_core::Standing;
 use quorate_core::cluster::Change;
 use quorate_core::id::ClientId;
 use std::fmt::Write;
@@ -157,8 +158,10 @@ pub(super) fn recover(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reque
 
 /// The cluster is to decide something; what came of it is seen in what the cluster is.
 fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, String>) {
+    // A restarted node waits for a majority of the members, which forced recovery does without.
+    let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == Standing::Returning;
     match change {
-        _ if !cluster.figures().is_ready => {
+        _ if !cluster.figures().is_ready && !is_forced => {
             exchange.error("ERR this node does not count yet; ask another member");
         }
         Ok(change) => {

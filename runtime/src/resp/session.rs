@@ -197,6 +197,11 @@ impl Session {
 
     /// Brings the answer of a call about keys.
     pub fn listed(&mut self, sequence: u64, listed: Listed) {
+        self.finish_listing(sequence, Ok(listed));
+    }
+
+    /// Like [`Self::listed`], or answers with an error reply.
+    pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<Listed, String>) {
         self.exchange.listed(sequence, listed);
     }
 

@@ -4,13 +4,14 @@
 //! number is free. It may be one of them already, under its name; else it asks to be let in, as one does whose disk is empty
 //! ([`quorate_core::Node::blank`]).
 //!
-//! It asks once. A member keeps that list in its data directory, up to date, and starts from it whatever has become of its seeds:
+//! A free id is not reserved, so a node asks again until it is admitted, and restarts if another node got its id. A member keeps that list in its data directory, up to date, and starts from it whatever has become of its seeds:
 //! its log tells it who came and went, but not where the founders are.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::Standing;
 use quorate_core::id::NodeId;
 use quorate_core::wire::Names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,13 +20,15 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tracing::{info, warn};
 
-use crate::cluster::{ClusterView, MemberView};
+use crate::cluster::{Cluster, ClusterView, MemberView};
 use crate::config::Settings;
 use crate::peer::Invitation;
 use crate::sealed::{self, Magic};
 
 /// The pause after nobody has answered.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How often a node that waits to be admitted checks that its id is still free.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: Magic = *b"QMEMBER1";
 
 /// The same settings with what is known of the cluster; as long as it takes somebody to say it, where the data directory does not.
@@ -61,6 +64,35 @@ pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::
             return;
         }
     }
+}
+
+/// Resolves if the seeds offer this node another id while it waits to be admitted; otherwise never.
+pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
+    let is_waiting = || matches!(cluster.standing(), Standing::Starting | Standing::Joining);
+    while !settings.seeds.is_empty() && is_waiting() {
+        tokio::time::sleep(RECHECK_AFTER).await;
+        if cluster.standing() != Standing::Joining || remembered(settings).is_some() {
+            continue;
+        }
+        let offered = offered_id(&ask_seeds(settings).await, &settings.name);
+        if offered != settings.me && is_waiting() {
+            warn!(
+                ev = "node.join",
+                "another node has the id {}; restarting to join with the id {}", settings.me.0, offered.0
+            );
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// The id of the member with this name, or else a free one.
+fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> NodeId {
+    let known = || members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address));
+    let own = known().find(|member| member.name == name).map(|member| member.id);
+    // A seed of release 0.1.0 offers the id of the member that it admitted last.
+    let unused = (*free..).map(NodeId).find(|id| known().all(|member| member.id != *id));
+    own.or(unused).expect("there are more ids than members")
 }
 
 fn path(data_dir: &Path) -> PathBuf {
@@ -112,11 +144,11 @@ async fn turn_away(clients: &TcpListener) -> std::convert::Infallible {
     }
 }
 
-fn invited(settings: Settings, Invitation { founding, members, free }: Invitation) -> Settings {
+fn invited(settings: Settings, invitation: Invitation) -> Settings {
+    let me = offered_id(&invitation, &settings.name);
+    let Invitation { founding, members, .. } = invitation;
     let known = members.into_iter().filter_map(|(id, address)| MemberView::from_address(NodeId(id), &address));
     let mut members: Vec<MemberView> = known.collect();
-    let own = members.iter().find(|member| member.name == settings.name).map(|member| member.id);
-    let me = own.unwrap_or(NodeId(free));
     info!(ev = "node.join", members = members.len(), %me, "the cluster is known");
     let view = MemberView::from_address(me, &settings.applicant.address()).expect("the configuration was checked");
     members.retain(|member| member.id != me);

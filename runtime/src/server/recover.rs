@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::Node;
 use quorate_core::config::Founding;
-use quorate_core::durable::IdentityStage;
+use quorate_core::durable::{IdentityRecord, IdentityStage};
 use quorate_core::id::{LogPosition, NodeId};
 use quorate_core::store::Opened;
 use quorate_core::wal::Lost;
@@ -76,13 +76,19 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
     let tree = settings.data_dir().join("tree");
     let (store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, troubles)
         .map_err(|source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source })?;
-    let Opened { facts, recovered, replayed, lost, cut } = opened;
+    let Opened { mut facts, recovered, replayed, lost, cut } = opened;
     if !lost.is_empty() {
         return Err(ServeError::Lost { what: name_lost(&lost), log });
     }
     if let Some(cut) = cut {
         warn!(ev = "node.start", segment = %cut.segment, "an unfinished write at the end of the log was cut; nothing \
               in it had been acknowledged");
+    }
+    // Until a node is admitted, its id is only a proposal and it holds no data.
+    let is_joining =
+        |identity: &&mut IdentityRecord| identity.stage == IdentityStage::Joining && !settings.seeds.is_empty();
+    if let Some(identity) = facts.identity.as_mut().filter(is_joining) {
+        identity.me = *me;
     }
     let mut theirs = facts.identity.as_ref().map(|identity| identity.founding.clone());
     let node = match &facts.identity {

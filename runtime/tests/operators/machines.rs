@@ -28,6 +28,11 @@ impl Machines {
         Self::start_with(names, |file| file)
     }
 
+    /// The same with 16 partitions, which move sooner.
+    pub(crate) fn start_small(names: &[&str]) -> Self {
+        Self::start_with(names, |file| file.replace("partitions = 256", "partitions = 16"))
+    }
+
     /// The same, with files that somebody has edited.
     pub(crate) fn start_with(names: &[&str], edit: impl Fn(String) -> String) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -61,9 +66,15 @@ impl Machines {
 
     /// Starts the process of a member.
     pub(crate) fn serve(&mut self, at: usize, name: &str) {
+        self.serve_with(at, name, &["--set", "cluster.bootstrap=true"]);
+    }
+
+    /// Starts the process of a member with its file and these arguments.
+    pub(crate) fn serve_with(&mut self, at: usize, name: &str, arguments: &[&str]) {
         let log = File::create(self.folder.path().join(format!("{name}.log"))).unwrap();
         let process = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["serve", "--config", &format!("{name}.toml"), "--set", "cluster.bootstrap=true"])
+            .args(["serve", "--config", &format!("{name}.toml")])
+            .args(arguments)
             .current_dir(self.folder.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -125,6 +136,12 @@ impl Machines {
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         (head.to_owned(), body.to_owned())
+    }
+
+    /// The peer address of one of the first members.
+    pub(crate) fn peer_address(&self, at: usize) -> String {
+        let report: serde_json::Value = serde_json::from_str(&self.ask(at, "/v1/members")).unwrap();
+        report["members"][at]["peer"].as_str().unwrap().to_owned()
     }
 
     /// The value of one series of a node's metrics.

@@ -7,11 +7,14 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;
+mod growth;
 mod leaders;
+mod losses;
 mod machines;
 mod members;
 mod page;
 mod recording;
 mod refused;
+mod settings;
 mod sloppy;
 mod status;

@@ -18,8 +18,7 @@ fn partitions(machines: &Machines, at: usize, name: &str) -> u64 {
 
 #[test]
 fn what_is_left_of_a_cluster_goes_on_when_its_operator_says_so() {
-    let few = |file: String| file.replace("partitions = 256", "partitions = 16");
-    let mut machines = Machines::start_with(&["n1", "n2", "n3"], few);
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
     let folder = machines.folder.path().to_owned();
     let admin = machines.admins[0].clone();
     for key in ["k", "lin:k", "cas:k"] {
@@ -29,7 +28,7 @@ fn what_is_left_of_a_cluster_goes_on_when_its_operator_says_so() {
         |by: &str| quorate(&folder, &["cluster", "recover", by, "--accept-loss", "--within", "40s", "--admin", &admin]);
     let (code, said) = quorate(&folder, &["cluster", "recover", "n1", "--admin", &admin]);
     assert!(code == 2 && said.contains("--accept-loss"), "{said}");
-    let seed = members(&machines, 0)[0]["peer"].as_str().unwrap().to_owned();
+    let seed = machines.peer_address(0);
     machines.kill(1);
     machines.kill(2);
     let others = [machines.join("n2", &seed), machines.join("n3", &seed)];
@@ -54,9 +53,7 @@ fn what_is_left_of_a_cluster_goes_on_when_its_operator_says_so() {
 
 #[test]
 fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
-    // A few partitions move sooner than many.
-    let few = |file: String| file.replace("partitions = 256", "partitions = 16");
-    let mut machines = Machines::start_with(&["n1", "n2", "n3"], few);
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
     let folder = machines.folder.path().to_owned();
     let keys: Vec<String> =
         (0..12).flat_map(|at| ["", "lin:", "cas:"].map(|prefix| format!("{prefix}k{at}"))).collect();
@@ -64,7 +61,7 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
         let (code, said) = quorate(&folder, &["put", key, &format!("v of {key}"), "--addr", &machines.clients[0]]);
         assert_eq!(code, 0, "{said}");
     }
-    let seed = members(&machines, 0)[0]["peer"].as_str().unwrap().to_owned();
+    let seed = machines.peer_address(0);
     let admin = machines.admins[0].clone();
     let cluster = |words: &[&str]| quorate(&folder, &[&["cluster"], words, &["--admin", &admin]].concat());
 
@@ -132,7 +129,7 @@ fn a_member_that_has_lost_its_disk_needs_no_operator_where_that_is_allowed() {
     let folder = machines.folder.path().to_owned();
     let (code, said) = quorate(&folder, &["put", "lin:k", "v", "--addr", &machines.clients[0]]);
     assert_eq!(code, 0, "{said}");
-    let seed = members(&machines, 0)[0]["peer"].as_str().unwrap().to_owned();
+    let seed = machines.peer_address(0);
     machines.kill(2);
     machines.wait_for_status("n3 is missed", |_, said| !said.starts_with("OK"));
     let other = machines.join("n3", &seed);
@@ -156,11 +153,10 @@ fn seven_members_vote_where_the_configuration_says_so() {
 
 #[test]
 fn a_member_that_has_joined_starts_again_without_its_seed() {
-    let few = |file: String| file.replace("partitions = 256", "partitions = 16");
-    let mut machines = Machines::start_with(&["n1", "n2", "n3"], few);
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
     let folder = machines.folder.path().to_owned();
     assert_eq!(quorate(&folder, &["put", "lin:k", "v", "--addr", &machines.clients[0]]).0, 0);
-    let seed = members(&machines, 0)[0]["peer"].as_str().unwrap().to_owned();
+    let seed = machines.peer_address(0);
     let fourth = machines.join("n4", &seed);
     machines.wait_for_status("n4 asks", |_, said| said.contains("quorate cluster add n4"));
     let (code, said) = quorate(&folder, &["cluster", "add", "n4", "--admin", &machines.admins[0]]);

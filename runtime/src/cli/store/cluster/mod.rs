@@ -21,6 +21,7 @@ mod remove;
 mod repair;
 mod replace;
 mod report;
+mod settings;
 mod shown;
 mod status;
 

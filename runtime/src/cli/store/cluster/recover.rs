@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::ask::{LOOK, Orders};
 use super::copies::{number, word};
-use super::report::Report;
+use super::report::{Report, can_recover};
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
@@ -51,6 +51,14 @@ impl Recover {
         let (mut lacking, mut since) = (u64::MAX, Instant::now());
         let mut led = Some(began);
         let is_whole = loop {
+            // A node on an empty directory also shows as starting at first.
+            if report
+                .members()
+                .iter()
+                .any(|member| word(member, "name") == self.name && member["node"]["state"] == "blank")
+            {
+                self.left(&report)?;
+            }
             // Once, and not for an election that is under way: a member that decides alone beside a majority splits the cluster.
             if !self.has_no_leader(&report) {
                 led = led.map(|_| Instant::now());
@@ -104,16 +112,22 @@ impl Recover {
         }
     }
 
-    /// Whether the member that is left answers, and knows of nobody who leads.
+    /// Whether the surviving member answers and knows no leader, and no other member reports that it leads.
     fn has_no_leader(&self, report: &Report) -> bool {
+        let leads = |member: &Value| member["node"]["leader"] == member["name"];
         self.left(report).is_ok_and(|left| word(&left["node"], "leader").is_empty())
+            && !report.members().iter().any(leads)
     }
 
     /// The member that is left, as it tells of itself.
     fn left<'a>(&self, report: &'a Report) -> Result<&'a Value, Failure> {
-        let is_it = |member: &&Value| word(member, "name") == self.name && word(&member["node"], "state") == "ready";
+        let is_it = |member: &&Value| word(member, "name") == self.name && can_recover(member);
         report.members().iter().find(is_it).ok_or_else(|| {
-            let error = anyhow::anyhow!("{} is no member that counts and answers at its admin port", self.name);
+            let error = anyhow::anyhow!(
+                "{} is not a member that runs on its own data and answers at its admin port; `quorate cluster status` names \
+                 one that does",
+                self.name
+            );
             Failure { exit: Exit::Usage, error }
         })
     }

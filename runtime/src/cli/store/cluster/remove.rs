@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_runtime::peer::SILENT_AFTER;
 use quorate_runtime::readable::{lasted, show};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::ask::{LOOK, Orders};
 use super::copies::{number, word};
@@ -12,6 +13,9 @@ use super::report::Report;
 use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
+
+/// The members notice within this time that another one has stopped answering.
+const DETECTED_WITHIN: Duration = Duration::from_secs(SILENT_AFTER as u64 + 2);
 
 /// Let a member go once others keep all that it keeps
 ///
@@ -24,7 +28,7 @@ pub(crate) struct Remove {
     /// The member, as `quorate cluster status` calls it
     #[arg(value_name = "NAME")]
     name: String,
-    /// It will not come back
+    /// It will not come back; refused while it is running
     #[arg(long)]
     lost: bool,
     /// Wait so long for it to go
@@ -47,6 +51,9 @@ impl Remove {
             let error = anyhow::anyhow!("no member is called {:?}; there are {}", self.name, names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         };
+        if self.lost {
+            report = self.wait_until_down(report).await?;
+        }
         let mut progress = console.progress(all, "partitions");
         // Whoever leaves already may turn out to be lost.
         let mut has_told = false;
@@ -91,6 +98,29 @@ impl Remove {
             }
         };
         Ok((shown, if left.is_none() { Exit::Ok } else { Exit::Temporary }))
+    }
+
+    /// Refuses `--lost` for a member that runs: all its replicas would stop counting at once. A machine that has just
+    /// failed still shows as up for a few seconds.
+    async fn wait_until_down(&self, mut report: Report) -> Result<Report, Failure> {
+        let (began, name) = (Instant::now(), &self.name);
+        loop {
+            let member = report.members().iter().find(|member| word(member, "name") == name).unwrap_or(&Value::Null);
+            let answers = matches!(word(&member["node"], "state"), "ready" | "starting");
+            let looks_up = member["state"] == "up" && member["node"]["state"] != "blank";
+            if member["lost"] == true || !answers && !looks_up {
+                return Ok(report);
+            }
+            if answers || began.elapsed() >= DETECTED_WITHIN {
+                let error = anyhow::anyhow!(
+                    "{name} is running, so it is not lost; nothing was changed. To move its data to the other members first: \
+                     quorate cluster remove {name}. To give its data up, stop it and run this again"
+                );
+                return Err(Failure { exit: Exit::Usage, error });
+            }
+            tokio::time::sleep(LOOK).await;
+            report = self.orders.report().await?;
+        }
     }
 
     /// How many partitions it keeps; nothing once it is no member.

@@ -8,6 +8,7 @@ use quorate_runtime::trouble::TroubleKind;
 use serde_json::Value;
 
 use super::copies::{Kept, compared, kept, number, some, word};
+use super::settings;
 use crate::cli::console::Console;
 
 const SCHEMA: &str = "quorate.status/1";
@@ -47,12 +48,12 @@ impl Report {
         self.members().iter().map(|member| &member["node"]).find(|node| node.is_object()).unwrap_or(&Value::Null)
     }
 
-    /// How much it knows: whoever counts knows more than who does not, then who sees more partitions work, then who has
-    /// watched for longer.
-    fn rank(&self) -> (bool, std::cmp::Reverse<u64>, u64) {
+    /// How much it knows: a serving node ranks first, then one that has its data, then the one that sees more partitions
+    /// work, then the one that has run for longer.
+    fn rank(&self) -> (bool, bool, std::cmp::Reverse<u64>, u64) {
         let node = self.own();
         let lost = self.value["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
-        (node["state"] == "ready", std::cmp::Reverse(lost), number(node, "uptime_us"))
+        (node["state"] == "ready", node["state"] != "blank", std::cmp::Reverse(lost), number(node, "uptime_us"))
     }
 }
 
@@ -142,6 +143,7 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
         let troubles = member["node"]["troubles"].as_array().into_iter().flatten().filter_map(Value::as_str);
         lines.extend(troubles.map(|trouble| format!("{}  {trouble}", word(member, "name"))));
     }
+    lines.extend(settings::differences(report.members()));
     lines.extend(report.members().iter().filter_map(advice));
     lines.extend(undecided(report.members()));
     lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|card| {
@@ -192,11 +194,20 @@ fn undecided(members: &[Value]) -> Option<String> {
     let is_there = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
     let (there, away): (Vec<&Value>, Vec<&Value>) = voters().partition(|voter| is_there(voter));
     let names = |voters: &[&Value]| voters.iter().map(|voter| word(voter, "name")).collect::<Vec<_>>().join(", ");
-    (2 * there.len() <= voters().count() && !away.is_empty()).then(|| {
+    let is_bootstrapping = members.iter().any(|member| member["node"]["bootstrapping"] == true);
+    let survivor = there.iter().copied().chain(members).find(|member| can_recover(member));
+    (2 * there.len() <= voters().count() && !away.is_empty() && (survivor.is_some() || !is_bootstrapping)).then(|| {
         let (away, advice) = (names(&away), "if they are gone for good: quorate cluster recover");
-        let by = there.first().map_or("NAME", |voter| word(voter, "name"));
+        let by = survivor.map_or("NAME", |voter| word(voter, "name"));
         format!("nobody can be let in, replaced or removed: most who vote on that are away ({away}); {advice} {by}")
     })
+}
+
+/// Whether `quorate cluster recover` accepts a member: it runs on its own data, perhaps still waiting for a majority after a
+/// restart.
+pub(super) fn can_recover(member: &Value) -> bool {
+    let node = &member["node"];
+    node["state"] == "ready" || node["state"] == "starting" && node["bootstrapping"] != true
 }
 
 /// Members in rows, columns as wide as they need.
