@@ -1,0 +1,11 @@
+//! Compiles only while programs written for a released version of this crate still compile.
+//!
+//! Each module holds one release's public paths, signatures and examples. If one fails to compile, restore the item:
+//! keep an old name with `pub use New as Old` or a `#[deprecated]` wrapper, and add no field or variant to a released
+//! type. Never edit the fixtures. `runtime/tests/released_api/generate` records a new release.
+
+// Released code is frozen, so neither rustfmt nor a lint may ask for a change in it.
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/c59d46f/mod.rs"]
+mod c59d46f;
