@@ -1,0 +1,142 @@
+//! Checks that every name a release has given to users still exists: commands, flags, configuration keys, RESP
+//! commands, error prefixes, HTTP routes, metrics, log events, JSON fields and exit codes.
+//!
+//! The names are in `fixtures/*.txt`; [`list`] describes the format. The lists only grow. At a release, add its new
+//! names: with `--nocapture` each entry prints the facts that it found and that are not listed. To check the lists
+//! against another build, set `QUORATE_TEST_BINARY` to its absolute path.
+#![cfg(all(feature = "store", unix))]
+
+mod clients;
+mod facts;
+mod list;
+mod nodes;
+mod probe;
+mod source;
+
+use std::time::{Duration, Instant};
+
+use nodes::Nodes;
+
+/// How long a running node may take to show a name. Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The name of a stage in the lists, and the step that leads to it from the stage before.
+type Stage = (&'static str, fn(&mut Nodes));
+
+/// Stages that need no node. `source` holds the names that only a rare fault would show.
+const OFFLINE: [&str; 2] = ["offline", "source"];
+
+/// `quorate demo` starts nodes of its own.
+const DEMO: &str = "demo";
+
+/// One node that requires a password and records its inputs.
+const SINGLE_NODE: [Stage; 4] = [
+    ("single", Nodes::start_single),
+    ("signalled", |nodes| ["HUP", "USR1"].into_iter().for_each(|signal| nodes.signal("n1", signal))),
+    ("terminated", |nodes| nodes.signal("n1", "TERM")),
+    ("interrupted", |nodes| {
+        nodes.start_single();
+        nodes.signal("n1", "INT");
+    }),
+];
+
+/// Three nodes. Probes talk to `n1`. In `replace`, `add` and `remove`, the lists run that command.
+const CLUSTER: [Stage; 10] = [
+    ("bootstrapping", |nodes| nodes.start_member("n1")),
+    ("ready", |nodes| ["n2", "n3"].into_iter().for_each(|name| nodes.start_member(name))),
+    ("healthy", |_| {}),
+    ("one-down", |nodes| nodes.kill("n3")),
+    ("restarted", |nodes| nodes.start_member("n3")),
+    ("replace", |nodes| {
+        nodes.kill("n3");
+        nodes.start_empty("n3");
+    }),
+    ("joining", |nodes| nodes.start_empty("n4")),
+    ("add", |_| {}),
+    ("remove", |_| {}),
+    ("no-quorum", |nodes| ["n2", "n3", "n4"].into_iter().for_each(|name| nodes.kill(name))),
+];
+
+#[test]
+fn names_that_need_no_node_exist() {
+    let mut nodes = Nodes::new();
+    for stage in OFFLINE {
+        check(stage, &mut nodes, Duration::ZERO);
+    }
+}
+
+#[test]
+fn names_of_the_demo_exist() {
+    check(DEMO, &mut Nodes::new(), TIMEOUT);
+}
+
+#[test]
+fn names_of_a_single_node_exist() {
+    check_stages(&SINGLE_NODE);
+}
+
+#[test]
+fn names_of_a_cluster_exist() {
+    check_stages(&CLUSTER);
+}
+
+#[test]
+fn every_entry_belongs_to_a_stage_that_is_checked() {
+    let with_nodes = SINGLE_NODE.iter().chain(&CLUSTER).map(|(name, _)| *name);
+    let stages: Vec<&str> = with_nodes.chain(OFFLINE).chain([DEMO]).collect();
+    for entry in list::entries() {
+        assert!(stages.contains(&entry.stage.as_str()), "{}: unknown stage [{}]", entry.place, entry.stage);
+    }
+}
+
+/// These probes infer that a name exists from the absence of an error, or from a search.
+#[test]
+fn invented_names_are_not_found() {
+    let mut nodes = Nodes::new();
+    for (probe, name) in [
+        ("parses", "invented"),
+        ("parses cluster", "invented"),
+        ("parses sim", "--invented"),
+        ("parses sim --scenario", "invented"),
+        ("settings", "limits.invented=1"),
+        ("settings", "invented.key=1"),
+        ("source", "invented.event"),
+    ] {
+        let found = probe::run(probe, &[name.to_owned()], &mut nodes).unwrap();
+        assert!(!found.facts.contains(name), "`{probe}` finds {name}");
+    }
+}
+
+fn check_stages(stages: &[Stage]) {
+    let mut nodes = Nodes::new();
+    for (stage, step) in stages {
+        step(&mut nodes);
+        check(stage, &mut nodes, TIMEOUT);
+    }
+}
+
+/// Runs the probes of a stage in order, and repeats each until it shows all of its names.
+fn check(stage: &str, nodes: &mut Nodes, timeout: Duration) {
+    let entries: Vec<_> = list::entries().into_iter().filter(|entry| entry.stage == stage).collect();
+    assert!(!entries.is_empty(), "no list has an entry for the stage [{stage}]");
+    for list::Entry { place, probe, expected, .. } in entries {
+        let deadline = Instant::now() + timeout;
+        loop {
+            let problem = match probe::run(&probe, &expected, nodes) {
+                Ok(found) => {
+                    let missing: Vec<_> = expected.iter().filter(|name| !found.facts.contains(*name)).collect();
+                    if missing.is_empty() {
+                        let unlisted: Vec<_> =
+                            found.facts.into_iter().filter(|fact| !expected.contains(fact)).collect();
+                        println!("{place}: not listed: {}", unlisted.join(" "));
+                        break;
+                    }
+                    format!("released names are missing: {missing:?}\n{}", found.output)
+                }
+                Err(error) => error.to_string(),
+            };
+            assert!(Instant::now() < deadline, "{place}: [{stage}] `{probe}`: {problem}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
