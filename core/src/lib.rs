@@ -83,3 +83,7 @@ pub use hints::who_missed;
 pub use identity::Standing;
 pub use input::Input;
 pub use node::Node;
+
+/// A hash of this crate's sources. It is part of the simulator's build fingerprint.
+#[doc(hidden)]
+pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");

@@ -152,16 +152,28 @@ fn a_run_stops_where_it_is_told_to_and_goes_on_from_its_snapshot() {
     }
     let bytes = std::fs::read(folder.path().join("a.snap")).unwrap();
     std::fs::write(folder.path().join("short.snap"), &bytes[..bytes.len() / 2]).unwrap();
-    let mut other = bytes.clone();
-    // The build stands in the header.
-    other[13] ^= 1;
-    std::fs::write(folder.path().join("other.snap"), &other).unwrap();
-    for (file, expected) in [("short.snap", 2), ("other.snap", 6), ("nowhere.snap", 74)] {
+    for (file, expected) in [("short.snap", 2), ("nowhere.snap", 74)] {
         let (code, _, stderr) = run(folder.path(), &["replay", file]);
         assert_eq!(code, expected, "{stderr}");
     }
     for wrong in [["--until", "soon"], ["--break", "colour=red"]] {
         assert_eq!(run(folder.path(), &[&["replay", "9"], &wrong[..]].concat()).0, 2);
+    }
+}
+
+#[test]
+fn snapshot_of_another_build_continues_after_a_rerun() {
+    let folder = TempDir::new().unwrap();
+    walk(folder.path(), &["replay", "9", "--interactive"], "until 320\nback 20\nsave own.snap\n");
+    let own = std::fs::read(folder.path().join("own.snap")).unwrap();
+    let session = quorate_sim::Session::load(&own, &quorate_sim::build_fingerprint()).unwrap();
+    std::fs::write(folder.path().join("other.snap"), session.save("other")).unwrap();
+    for line in ["replay FILE", "sim branch FILE@310 --seeds 0..2", "trace diff FILE own.snap"] {
+        let run_with = |file| run(folder.path(), &line.replace("FILE", file).split(' ').collect::<Vec<_>>());
+        let (own, other) = (run_with("own.snap"), run_with("other.snap"));
+        assert_eq!((other.0, &other.1), (0, &own.1), "{line}");
+        assert_eq!(own.2, "", "{line}");
+        assert!(other.2.contains("re-ran its plan to event 300; the run is the same"), "{line}: {}", other.2);
     }
 }
 

@@ -50,11 +50,19 @@ pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};
 pub use sweep::{hunt, tally};
-pub use walk::{Change, Condition, Halt, Journey, Met, Moment, Session, SnapshotError, Told};
+pub use walk::{Change, Condition, Halt, Journey, Met, Moment, Rerun, Session, SnapshotError, Told};
 pub use world::disk;
 
 /// Wall time for budgets, handed in by whoever may look at a clock; a run never does.
 pub trait Stopwatch: Sync {
     /// Milliseconds since some start.
     fn elapsed_ms(&self) -> u64;
+}
+
+/// A hash of the sources that determine a simulated run: `quorate-core`, `quorate-traces` and this crate.
+///
+/// Digests and saved state are comparable only between builds with the same fingerprint.
+pub fn build_fingerprint() -> String {
+    let hashes = [quorate_core::SOURCE_HASH, quorate_traces::SOURCE_HASH, env!("QUORATE_SOURCE_HASH")];
+    format!("{:016x}", xxhash_rust::xxh3::xxh3_64(hashes.concat().as_bytes()))
 }

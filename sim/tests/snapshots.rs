@@ -9,7 +9,7 @@ use quorate_sim::{
     Change, Condition, DrawOptions, EVENTS_MAX, Halt, Journey, Met, Session, SnapshotError, Stopwatch, VerdictWord,
     draw, run,
 };
-use quorate_traces::{Act, CrashPoint, Directive, DiskFate, Fault, FaultRecord};
+use quorate_traces::{Act, CrashPoint, Directive, DiskFate, Fault, FaultRecord, MessageName};
 
 struct Unhurried;
 
@@ -60,6 +60,37 @@ fn damaged_and_foreign_snapshots_are_refused() {
     assert_eq!(refused(&flipped), SnapshotError::Damaged);
     let other = Session::load(&bytes, "another").map(|_| ()).expect_err("it is of another build");
     assert_eq!(other, SnapshotError::OtherBuild { core: "this build".into() });
+}
+
+#[test]
+fn another_build_repeats_the_edits_of_a_branch() {
+    let mut session = Session::new(&draw(8, &DrawOptions::of(Scenario::Quiet))).expect("the plan fits");
+    let next_message = |session: &mut Session| loop {
+        assert!(session.step(), "the run has more messages");
+        if let Some(message) = session.next_moment().and_then(|next| next.message) {
+            break message;
+        }
+    };
+    let message = next_message(&mut session);
+    assert_eq!(session.change(&Change::Delay(message, 70_000)), Met::OnItsWay);
+    let message = next_message(&mut session);
+    assert_eq!(session.change(&Change::Drop(message.clone())), Met::OnItsWay);
+    let unsent = MessageName { count: message.count + 1_000, ..message };
+    assert_eq!(session.change(&Change::Drop(unsent)), Met::Ahead);
+    session.reseed(99);
+    session.walk_to(session.events() + 20);
+    // The edits must also survive a save and load by the same build.
+    let mut session = Session::load(&session.save("old"), "old").expect("it was just saved");
+    session.change(&Change::Crash(NodeId(1), 5_000));
+    session.walk_to(session.events() + 20);
+    session.change(&Change::Heal);
+
+    let (mut resumed, rerun) = Session::resume(&session.save("old"), "new").expect("the plan is readable");
+    assert!(rerun.expect("the build differs").is_identical);
+    assert_eq!(resumed.plan(), session.plan());
+    resumed.walk_to(EVENTS_MAX);
+    session.walk_to(EVENTS_MAX);
+    assert!(resumed.report() == session.report());
 }
 
 #[test]

@@ -45,3 +45,7 @@ pub use plan::{
     ServicePlan, Shape,
 };
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
+
+/// A hash of this crate's sources. It is part of the simulator's build fingerprint.
+#[doc(hidden)]
+pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");

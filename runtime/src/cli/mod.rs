@@ -14,6 +14,7 @@ mod pages;
 mod panics;
 mod replay;
 mod sim;
+mod snapshot;
 #[cfg(feature = "store")]
 mod store;
 mod terms;

@@ -5,7 +5,7 @@
 //! by step, and the first step that is answered otherwise is named.
 //!
 //! A run can be stopped at an event, a time or a condition, walked through in both directions (`--interactive`), and
-//! written down as a snapshot, from which another process of the same build goes on.
+//! written down as a snapshot, from which another process continues. Another build re-runs the snapshot's plan first.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -60,7 +60,7 @@ impl Replay {
         }
         let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|words| words.parse()).collect();
         let stops = stops.map_err(Failure::usage)?;
-        let (session, trace) = self.selection.begin(&self.subject)?;
+        let (session, trace) = self.selection.begin(&self.subject, console)?;
         if self.interactive {
             let mut journey = Journey::new(session);
             if let Some(place) = self.until {
@@ -86,7 +86,7 @@ impl Replay {
         let parted = trace.as_ref().and_then(|trace| parted(trace, &report, early));
         let text = match console.format {
             Format::Text => {
-                // Only a trace is worth keeping: a snapshot is for this build alone.
+                // The failure block suggests commands that take a trace, not a snapshot.
                 let trace_file = match (&self.subject, &trace) {
                     (Subject::File(file), Some(_)) => file.display().to_string(),
                     (Subject::File(_) | Subject::Seed(_), _) => String::new(),
@@ -174,12 +174,12 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
         line(format!("NONDETERMINISTIC  {parted}"));
     }
     if let Some(trace) = trace
-        && trace.core != version::CORE
+        && trace.core != version::core()
     {
         line(format!(
             "recorded by other sources (core {}, here {}): digests are not compared",
             trace.core,
-            version::CORE
+            version::core()
         ));
     }
     let verdict = match report.verdict {
@@ -204,7 +204,7 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
 
 /// Where a run by the same sources leaves what was recorded; nothing if it does not, or if the sources are others.
 pub(crate) fn parted(trace: &PlanTrace, report: &Report, early: bool) -> Option<String> {
-    if trace.core.is_empty() || trace.core != version::CORE {
+    if trace.core.is_empty() || trace.core != version::core() {
         return None;
     }
     let now = report.checkpoints.iter();

@@ -185,7 +185,7 @@ fn check(file: PathBuf) -> Checked {
         file,
         problem,
         verdict: describe(report.verdict, property),
-        compared_digests: trace.core == version::CORE,
+        compared_digests: trace.core == version::core(),
     }
 }
 
@@ -193,7 +193,7 @@ fn check(file: PathBuf) -> Checked {
 fn check_node(file: PathBuf) -> Checked {
     let outcome = NodeTrace::load(&file);
     let (problem, verdict, compared_digests) = match outcome {
-        Ok(trace) if trace.core != version::CORE => (None, "of other sources", false),
+        Ok(trace) if trace.core != version::core() => (None, "of other sources", false),
         Ok(trace) => match trace.replay() {
             Ok(_) => (None, "every step as recorded", true),
             Err(divergence) => {
@@ -315,7 +315,7 @@ impl Record {
             let error = anyhow::anyhow!("{} never ran", self.node);
             return Err(Failure { exit: Exit::NothingRun, error });
         };
-        trace.core = version::CORE.to_string();
+        trace.core = version::core().to_string();
         let mut out = create(&self.output)?;
         finish(out.write_all(trace.write().as_bytes()).and_then(|()| out.flush()))?;
         console.note(format!("{} steps of {} in {}", trace.steps.len(), self.node, self.output.display()));

@@ -1,5 +1,7 @@
 //! `quorate version`: which build this is.
 
+use std::sync::LazyLock;
+
 use clap::Args;
 use serde_json::json;
 
@@ -8,8 +10,6 @@ use super::exit::{Ended, Exit};
 
 /// The commit this was built from, or `unknown`.
 pub(crate) const COMMIT: &str = env!("QUORATE_COMMIT");
-/// Fingerprint of the sources that decide what a simulated run does.
-pub(crate) const CORE: &str = env!("QUORATE_CORE");
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const FEATURES: &[&str] = if cfg!(feature = "store") { &["store"] } else { &[] };
 
@@ -21,6 +21,12 @@ pub(crate) const LINE: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("QUO
 pub(crate) struct Version {
     #[command(flatten)]
     file: ResultFile,
+}
+
+/// Fingerprint of the sources that decide what a simulated run does.
+pub(crate) fn core() -> &'static str {
+    static CORE: LazyLock<String> = LazyLock::new(quorate_sim::build_fingerprint);
+    &CORE
 }
 
 /// The commit as headlines show it.
@@ -51,13 +57,14 @@ impl Version {
         let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
         let text = match console.format {
             Format::Text => format!(
-                "quorate {VERSION} ({})\ncore {CORE}  {profile}  features: {}\n",
+                "quorate {VERSION} ({})\ncore {}  {profile}  features: {}\n",
                 short_commit(),
+                core(),
                 if FEATURES.is_empty() { "none".to_string() } else { FEATURES.join(", ") },
             ),
             Format::Json | Format::Jsonl => {
                 let object = json!({
-                    "schema": "quorate.version/1", "version": VERSION, "commit": COMMIT, "core": CORE,
+                    "schema": "quorate.version/1", "version": VERSION, "commit": COMMIT, "core": core(),
                     "profile": profile, "features": FEATURES, "trace_schema": 1, "history_schema": 1,
                 });
                 format!("{object}\n")

@@ -79,7 +79,7 @@ pub(crate) fn whereabouts(session: &Session) -> String {
 
 /// Writes the whole world down.
 pub(crate) fn save(session: &Session, file: &Path) -> Result<usize, Failure> {
-    let bytes = session.save(version::CORE);
+    let bytes = session.save(version::core());
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).or_exit(Exit::Io)?;
     }

@@ -139,8 +139,8 @@ pub(super) struct Diff {
 impl Diff {
     pub(super) fn run(&self, console: &Console) -> Ended {
         // What cannot be read is told here, where it is known why.
-        let (left, _) = self.selection.begin(&self.left)?;
-        let (right, _) = self.selection.begin(&self.right)?;
+        let (left, _) = self.selection.begin(&self.left, console)?;
+        let (right, _) = self.selection.begin(&self.right, console)?;
         if self.apart {
             return self.run_apart(console);
         }

@@ -6,6 +6,7 @@
 //!
 //! A branch is a session that is told something new: chance drawn from another seed, or one thing changed.
 
+use super::edit::{Edit, EditAt};
 use super::moment::Moment;
 use crate::deed::{Deed, brief, names};
 use crate::keys::KeyFacts;
@@ -18,11 +19,7 @@ use quorate_core::store::Tree;
 use quorate_core::version::Version;
 use quorate_traces::words::span;
 use quorate_traces::{Directive, FaultRecord, MessageName, Plan};
-use std::fmt;
 use std::sync::Arc;
-
-/// The version of the format: a snapshot is for the build that wrote it, and its header says which.
-const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x01";
 
 /// How far something written has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,33 +35,9 @@ pub(crate) enum Reach {
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(super) world: Box<World>,
+    /// How this run departs from its plan, in order. A snapshot needs it to repeat the run in another build.
+    pub(super) edits: Vec<EditAt>,
 }
-
-/// Why a snapshot cannot be gone on with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SnapshotError {
-    /// It is no snapshot, or of another version of the format.
-    Format,
-    /// Another build wrote it.
-    OtherBuild {
-        /// Which.
-        core: String,
-    },
-    /// It is damaged.
-    Damaged,
-}
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Format => f.write_str("not a snapshot of this version of the format"),
-            Self::OtherBuild { core } => write!(f, "the snapshot is of another build ({core}): replay from the start"),
-            Self::Damaged => f.write_str("the snapshot is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 impl Session {
     /// The beginning of a plan's run.
@@ -73,7 +46,7 @@ impl Session {
     /// The plan contradicts itself; in words.
     pub fn new(plan: &Plan) -> Result<Self, String> {
         let world = caught(plan.shape.seed, || World::new(plan)).map_err(|violation| violation.words)??;
-        Ok(Self { world: Box::new(world) })
+        Ok(Self { world: Box::new(world), edits: Vec::new() })
     }
 
     /// Keeps no digest from here on: only to measure what it costs.
@@ -216,42 +189,9 @@ impl Session {
         finish(&plan, *self.world)
     }
 
-    /// The whole world as bytes. `core` names the build, as traces do.
-    pub fn save(&self, core: &str) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        let world = postcard::to_allocvec(&(core, xxhash_rust::xxh3::xxh3_64(core.as_bytes()))).expect("plain data");
-        bytes.extend((world.len() as u32).to_le_bytes());
-        bytes.extend(world);
-        let body = postcard::to_allocvec(&*self.world).expect("a world is plain data");
-        bytes.extend(xxhash_rust::xxh3::xxh3_64(&body).to_le_bytes());
-        bytes.extend(body);
-        bytes
-    }
-
-    /// Goes on from bytes that [`Self::save`] wrote, by the same build.
-    ///
-    /// # Errors
-    /// [`SnapshotError`].
-    pub fn load(bytes: &[u8], core: &str) -> Result<Self, SnapshotError> {
-        let rest = bytes.strip_prefix(&MAGIC[..]).ok_or(SnapshotError::Format)?;
-        let (length, rest) = rest.split_first_chunk::<4>().ok_or(SnapshotError::Damaged)?;
-        let length = u32::from_le_bytes(*length) as usize;
-        let (head, rest) = rest.split_at_checked(length).ok_or(SnapshotError::Damaged)?;
-        let (theirs, _): (String, u64) = postcard::from_bytes(head).map_err(|_| SnapshotError::Damaged)?;
-        if theirs != core {
-            return Err(SnapshotError::OtherBuild { core: theirs });
-        }
-        let (sum, body) = rest.split_first_chunk::<8>().ok_or(SnapshotError::Damaged)?;
-        if xxhash_rust::xxh3::xxh3_64(body) != u64::from_le_bytes(*sum) {
-            return Err(SnapshotError::Damaged);
-        }
-        let mut world: Box<World> = postcard::from_bytes(body).map_err(|_| SnapshotError::Damaged)?;
-        world.tell_judge_again();
-        Ok(Self { world })
-    }
-
     /// Another future: from here on chance is drawn from another seed.
     pub fn reseed(&mut self, seed: u64) {
+        self.log(Edit::Reseed(seed));
         let world = &mut *self.world;
         world.cx.reseed(seed);
         world.clients.reseed(seed);
@@ -260,6 +200,7 @@ impl Session {
 
     /// Another future: one more fault, not before now.
     pub fn add_fault(&mut self, record: FaultRecord) {
+        self.log(Edit::AddFault(record.clone()));
         let World { cx, faults, .. } = &mut *self.world;
         cx.see(Seen::Unplanned);
         let at = record.at.max(cx.now);
@@ -269,6 +210,7 @@ impl Session {
 
     /// Another future: one message that has not been sent yet fares otherwise.
     pub fn add_directive(&mut self, directive: Directive) {
+        self.log(Edit::AddDirective(directive.clone()));
         self.world.cx.see(Seen::Unplanned);
         self.world.hosts.network.direct(&directive);
         Arc::make_mut(&mut self.world.cx.plan).directives.push(directive);
@@ -281,6 +223,7 @@ impl Session {
 
     /// Another future: a message that is on its way, with all its copies, is lost or arrives later. False if it is not.
     pub(crate) fn take_flying(&mut self, message: &MessageName, later: Option<u64>) -> bool {
+        self.log(Edit::Intercept { message: message.clone(), delay_micros: later });
         let World { cx, hosts, .. } = &mut *self.world;
         cx.see(Seen::Unplanned);
         let is_named = |event: &Event| matches!(event, Event::Deliver { name, .. } if name.public() == *message);
@@ -297,10 +240,29 @@ impl Session {
 
     /// Another future: everything is healed now.
     pub fn heal(&mut self) {
+        self.log(Edit::Heal);
         let World { cx, faults, hosts, phase, .. } = &mut *self.world;
         if !phase.is_healed() {
             cx.see(Seen::Unplanned);
             phase.heal(cx, faults, hosts);
         }
+    }
+
+    /// Repeats an edit that another session logged.
+    pub(super) fn apply(&mut self, edit: Edit) {
+        match edit {
+            Edit::Reseed(seed) => self.reseed(seed),
+            Edit::AddFault(record) => self.add_fault(record),
+            Edit::AddDirective(directive) => self.add_directive(directive),
+            Edit::Intercept { message, delay_micros } => {
+                // In another build the message may not be in flight. The digest then shows the difference.
+                self.take_flying(&message, delay_micros);
+            }
+            Edit::Heal => self.heal(),
+        }
+    }
+
+    fn log(&mut self, edit: Edit) {
+        self.edits.push(EditAt { event: self.events(), edit });
     }
 }

@@ -122,7 +122,7 @@ impl Branch {
             }
         }
         let selection = Selection { scenario: self.scenario, faults: self.faults.clone(), set: settings };
-        let (session, _) = selection.begin(&self.point.subject)?;
+        let (session, _) = selection.begin(&self.point.subject, console)?;
         let mut journey = Journey::new(session);
         walk_to(&mut journey, self.point.place);
         let here = journey.into_session();

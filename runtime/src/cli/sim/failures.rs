@@ -147,7 +147,7 @@ impl<'a> Failures<'a> {
         };
         let name = format!("{:x}", report.seed);
         let file = self.run.out.join(format!("{name}.trace.jsonl"));
-        let saved = trace(&name, version::CORE, plan, report, origin).save(&file).or_exit(Exit::Io);
+        let saved = trace(&name, version::core(), plan, report, origin).save(&file).or_exit(Exit::Io);
         match saved {
             Ok(()) => Some(file),
             Err(failure) => {

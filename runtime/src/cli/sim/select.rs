@@ -6,11 +6,12 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::plan::Scenario;
-use quorate_sim::{DrawOptions, Plan, Session, SnapshotError, draw};
+use quorate_sim::{DrawOptions, Plan, Session, draw};
 use quorate_traces::{FaultKind, PlanTrace, TraceError};
 
-use crate::cli::exit::{Exit, Failure, OrExit};
-use crate::cli::version;
+use crate::cli::console::Console;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::snapshot;
 
 /// What is drawn from a seed.
 #[derive(Args, Clone, Debug)]
@@ -173,28 +174,15 @@ impl Selection {
 
 impl Selection {
     /// The beginning of a run, or where a snapshot was taken; and the trace if it was one.
-    pub(crate) fn begin(&self, subject: &Subject) -> Result<(Session, Option<PlanTrace>), Failure> {
+    pub(crate) fn begin(&self, subject: &Subject, console: &Console) -> Result<(Session, Option<PlanTrace>), Failure> {
         if let Subject::File(file) = subject
             && file.extension().is_some_and(|extension| extension == "snap")
         {
-            return Ok((load_snapshot(file)?, None));
+            return Ok((snapshot::resume(file, console)?, None));
         }
         let (plan, trace) = self.plan(subject)?;
         Ok((Session::new(&plan).map_err(Failure::usage)?, trace))
     }
-}
-
-/// Reads a snapshot, which only the build that wrote it can go on with.
-fn load_snapshot(file: &Path) -> Result<Session, Failure> {
-    let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", file.display());
-    let bytes = std::fs::read(file).map_err(named).or_exit(Exit::Io)?;
-    Session::load(&bytes, version::CORE).map_err(|error| {
-        let exit = match error {
-            SnapshotError::OtherBuild { .. } => Exit::Incompatible,
-            SnapshotError::Format | SnapshotError::Damaged => Exit::Usage,
-        };
-        Failure { exit, error: anyhow::anyhow!("{}: {error}", file.display()) }
-    })
 }
 
 /// Reads a plan trace.

@@ -55,7 +55,7 @@ impl Shrink {
             shrunk_from_events: known.as_ref().and_then(|known| known.origin.shrunk_from_events),
             ..known.map(|known| known.origin).unwrap_or_default()
         };
-        trace(&name, version::CORE, &small.plan, &small.report, origin).save(&file).or_exit(Exit::Io)?;
+        trace(&name, version::core(), &small.plan, &small.report, origin).save(&file).or_exit(Exit::Io)?;
         let records = (small.plan.ops.len(), small.plan.faults.len());
         let text = match console.format {
             Format::Text => {

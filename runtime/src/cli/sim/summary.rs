@@ -213,7 +213,7 @@ fn object(run: &Run, findings: &Findings<'_>) -> Value {
     json!({
         "t": "summary", "schema": "quorate.sim/1",
         "verdict": verdict.split(' ').next().unwrap_or_default().to_lowercase(),
-        "commit": version::COMMIT, "core": version::CORE,
+        "commit": version::COMMIT, "core": version::core(),
         "scenario": run.selection.scenario.name(), "seeds": summary.seeds, "failures": summary.failures(),
         "events": summary.events, "deliveries": summary.deliveries, "operations": summary.operations,
         "sim_time_us": summary.sim_time, "us": took.as_micros() as u64,

@@ -98,7 +98,7 @@ pub(super) fn run(run: &Run, console: &Console) -> Ended {
     };
     watch.failures.write_list()?;
     let (scenario, (part, shards)) = (run.selection.scenario.name(), run.shard());
-    let swept = Swept::new(version::COMMIT, version::CORE, scenario, &run.selection.flags(), run.range(), shards);
+    let swept = Swept::new(version::COMMIT, version::core(), scenario, &run.selection.flags(), run.range(), shards);
     // Failing seeds are run again too, and their number stands in the report already.
     let tally = Tally::new(swept, part, &summary, findings.verified, diverged.clone());
     let words = summary::text(run, false, &findings);

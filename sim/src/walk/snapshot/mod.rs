@@ -1,0 +1,238 @@
+//! Snapshots: a session saved as bytes, and restored by the same build or by a later one.
+//!
+//! A snapshot has two parts. The header is JSON and says how to reach the saved event: the plan and the edits. The state
+//! is the simulator's memory in postcard, and only the build that wrote it decodes it. Any other build re-runs the plan
+//! to the saved event and compares digests, so the simulator's types can change without a new format.
+//!
+//! ```text
+//! "QSNAP" 00 00 02 | xxh3 of the rest: u64 | header length: u64 | header | state       (integers are little-endian)
+//! ```
+
+mod format1;
+
+use super::edit::{EditAt, original_plan};
+use super::session::Session;
+use crate::world::World;
+use quorate_traces::{Plan, names};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x02";
+
+/// Why a snapshot cannot be gone on with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SnapshotError {
+    /// It is no snapshot, or of another version of the format.
+    Format,
+    /// Another build wrote it.
+    OtherBuild {
+        /// Which.
+        core: String,
+    },
+    /// It is damaged.
+    Damaged,
+}
+
+impl fmt::Display for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Format => f.write_str("not a snapshot of this version of the format"),
+            Self::OtherBuild { core } => write!(f, "the snapshot is of another build ({core}): replay from the start"),
+            Self::Damaged => f.write_str("the snapshot is damaged"),
+        }
+    }
+}
+
+impl std::error::Error for SnapshotError {}
+
+/// The result of re-running the plan of a snapshot whose state this build cannot use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rerun {
+    /// The build that wrote the snapshot.
+    pub core: String,
+    /// The number of events at which the snapshot was taken.
+    pub saved_events: u64,
+    /// The digest at that event in the build that wrote the snapshot.
+    pub saved_digest: u64,
+    /// Whether this build reached the same event with the same digest.
+    pub is_identical: bool,
+}
+
+/// The part of a snapshot that every later build reads. The serialized names must not change.
+#[derive(Debug, Serialize, Deserialize)]
+struct Header {
+    core: String,
+    events: u64,
+    #[serde(with = "names::digest")]
+    digest: u64,
+    plan: Plan,
+    edits: Vec<EditAt>,
+}
+
+impl Session {
+    /// The whole world as bytes. `core` names the build, as traces do; see [`crate::build_fingerprint`].
+    pub fn save(&self, core: &str) -> Vec<u8> {
+        let header = Header {
+            core: core.to_owned(),
+            events: self.events(),
+            digest: self.digest(),
+            plan: original_plan(self.plan(), &self.edits),
+            edits: self.edits.clone(),
+        };
+        let header = serde_json::to_vec(&header).expect("a header is plain data");
+        seal(&header, &postcard::to_allocvec(&*self.world).expect("a world is plain data"))
+    }
+
+    /// Continues exactly the run that [`Self::save`] wrote with the same `core`. [`Self::resume`] also accepts snapshots
+    /// of other builds.
+    ///
+    /// # Errors
+    /// [`SnapshotError`].
+    pub fn load(bytes: &[u8], core: &str) -> Result<Self, SnapshotError> {
+        let (header, state) = parse(bytes)?;
+        if header.core != core {
+            return Err(SnapshotError::OtherBuild { core: header.core });
+        }
+        match restore(header, state)? {
+            (_, Some(Rerun { core, is_identical: false, .. })) => Err(SnapshotError::OtherBuild { core }),
+            (session, _) => Ok(session),
+        }
+    }
+
+    /// Continues from a snapshot of any build. If a build other than `core` wrote it, the plan is re-run to the saved
+    /// event, or to its end if that comes first, and the [`Rerun`] says whether the run is still the same.
+    ///
+    /// # Errors
+    /// [`SnapshotError::OtherBuild`] if this build cannot read or run the plan; otherwise the bytes are not a whole snapshot.
+    pub fn resume(bytes: &[u8], core: &str) -> Result<(Self, Option<Rerun>), SnapshotError> {
+        let (header, state) = parse(bytes)?;
+        let state = state.filter(|_| header.core == core);
+        restore(header, state)
+    }
+}
+
+fn seal(header: &[u8], state: &[u8]) -> Vec<u8> {
+    let body = [&(header.len() as u64).to_le_bytes(), header, state].concat();
+    [&MAGIC[..], &xxh3_64(&body).to_le_bytes(), &body].concat()
+}
+
+/// Splits a snapshot into its header and its state. The state of format 1 is never usable.
+fn parse(bytes: &[u8]) -> Result<(Header, Option<&[u8]>), SnapshotError> {
+    #[derive(Deserialize)]
+    struct Writer {
+        core: String,
+    }
+
+    if let Some(rest) = bytes.strip_prefix(format1::MAGIC) {
+        return Ok((format1::read_header(rest)?, None));
+    }
+    let body = verify_checksum(bytes.strip_prefix(MAGIC).ok_or(SnapshotError::Format)?)?;
+    let (length, rest) = body.split_first_chunk().ok_or(SnapshotError::Damaged)?;
+    let length = usize::try_from(u64::from_le_bytes(*length)).map_err(|_| SnapshotError::Damaged)?;
+    let (header, state) = rest.split_at_checked(length).ok_or(SnapshotError::Damaged)?;
+    // The checksum is right, so a header that does not parse has a plan or an edit that only a newer build knows.
+    let header = serde_json::from_slice(header).map_err(|_| match serde_json::from_slice(header) {
+        Ok(Writer { core }) => SnapshotError::OtherBuild { core },
+        Err(_) => SnapshotError::Damaged,
+    })?;
+    Ok((header, Some(state)))
+}
+
+/// Returns the bytes after a leading checksum, if it matches them.
+fn verify_checksum(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
+    match bytes.split_first_chunk() {
+        Some((sum, body)) if u64::from_le_bytes(*sum) == xxh3_64(body) => Ok(body),
+        Some(_) | None => Err(SnapshotError::Damaged),
+    }
+}
+
+/// Decodes the state if there is one, and re-runs the plan otherwise.
+fn restore(header: Header, state: Option<&[u8]>) -> Result<(Session, Option<Rerun>), SnapshotError> {
+    let Header { core, events, digest, plan, edits } = header;
+    // Equal sources can still encode the state differently, for example with another version of a dependency.
+    if let Some(mut world) = state.and_then(|state| postcard::from_bytes::<Box<World>>(state).ok())
+        && (world.events, world.digest.value()) == (events, digest)
+    {
+        world.tell_judge_again();
+        return Ok((Session { world, edits }, None));
+    }
+    let Ok(mut session) = Session::new(&plan) else { return Err(SnapshotError::OtherBuild { core }) };
+    for EditAt { event, edit } in edits {
+        session.walk_to(event);
+        if session.events() < event {
+            break;
+        }
+        session.apply(edit);
+    }
+    session.walk_to(events);
+    let is_identical = (session.events(), session.digest()) == (events, digest);
+    Ok((session, Some(Rerun { core, saved_events: events, saved_digest: digest, is_identical })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DrawOptions, EVENTS_MAX, draw};
+    use serde_json::{Value, json};
+
+    fn session_at_event_100() -> Session {
+        let mut session = Session::new(&draw(1, &DrawOptions::default())).unwrap();
+        session.walk_to(100);
+        session
+    }
+
+    /// A snapshot of build "old" with a changed header, and a state that no build can decode.
+    fn snapshot_with(change: impl FnOnce(&mut Value)) -> Vec<u8> {
+        let (header, _) = parse(&session_at_event_100().save("old")).unwrap();
+        let mut header = serde_json::to_value(header).unwrap();
+        change(&mut header);
+        seal(header.to_string().as_bytes(), b"\xff\xff")
+    }
+
+    #[test]
+    fn undecodable_state_is_replaced_by_a_rerun() {
+        for core in ["old", "new"] {
+            let (session, rerun) = Session::resume(&snapshot_with(|_| {}), core).unwrap();
+            assert!(rerun.unwrap().is_identical);
+            assert_eq!(session.digest(), session_at_event_100().digest());
+        }
+    }
+
+    #[test]
+    fn rerun_with_another_digest_is_reported() {
+        let bytes = snapshot_with(|header| header["digest"] = json!("q:0000000000000007"));
+        let (session, rerun) = Session::resume(&bytes, "new").unwrap();
+        assert_eq!(session.events(), 100);
+        assert_eq!(rerun, Some(Rerun { core: "old".into(), saved_events: 100, saved_digest: 7, is_identical: false }));
+        assert_eq!(Session::load(&bytes, "old").err(), Some(SnapshotError::OtherBuild { core: "old".into() }));
+    }
+
+    #[test]
+    fn rerun_that_ends_before_the_saved_event_is_reported() {
+        let bytes = snapshot_with(|header| header["events"] = json!(EVENTS_MAX));
+        let (session, rerun) = Session::resume(&bytes, "new").unwrap();
+        assert_eq!(session.next_moment(), None);
+        assert!(!rerun.unwrap().is_identical);
+    }
+
+    #[test]
+    fn unknown_edit_is_refused_with_the_name_of_the_build() {
+        let bytes = snapshot_with(|header| header["edits"] = json!([{"event": 5, "edit": "added-in-a-later-build"}]));
+        assert_eq!(Session::resume(&bytes, "new").err(), Some(SnapshotError::OtherBuild { core: "old".into() }));
+    }
+
+    #[test]
+    fn stored_edits_keep_their_json_form() {
+        let stored = json!([
+            {"event": 1, "edit": {"reseed": 9}},
+            {"event": 2, "edit": {"add-fault": {"at": 5, "fault": "pause", "n": "n1", "until": 9}}},
+            {"event": 3, "edit": {"add-directive": {"m": "n1>n2/Store#1", "act": "drop"}}},
+            {"event": 4, "edit": {"intercept": {"message": "n1>n2/Store#2", "delay_micros": 7}}},
+            {"event": 5, "edit": "heal"},
+        ]);
+        let (header, _) = parse(&snapshot_with(|header| header["edits"] = stored.clone())).unwrap();
+        assert_eq!(serde_json::to_value(header.edits).unwrap(), stored);
+    }
+}
