@@ -33,6 +33,15 @@ impl Source {
         }
     }
 
+    /// The file that is read: for a folder, the history in it. `None` for standard input and for a folder without one.
+    pub fn file(&self) -> Option<PathBuf> {
+        match self {
+            Source::File(folder) if folder.is_dir() => read::history_in(folder).ok(),
+            Source::File(file) => Some(file.clone()),
+            Source::Stdin => None,
+        }
+    }
+
     /// The bytes, and how many there are where that is known. Of a folder, those of the history in it.
     pub(super) fn open(&self, clock: &Clock) -> Result<Opened, ReadError> {
         let Source::File(path) = self else {

@@ -18,6 +18,7 @@ use signal_hook::flag;
 
 use super::console::{Console, Format, ResultFile, create, finish};
 use super::exit::{Ended, Exit, Failure, OrExit};
+use super::files::{Files, STDIN};
 use super::pages::history::Picture;
 use super::units;
 
@@ -192,6 +193,14 @@ impl Check {
         if sources.len() > 1 && (self.export_edn.is_some() || self.dump.is_some() || self.html.is_some()) {
             return Err(Failure::usage("--dump, --export-edn and --html belong to one history"));
         }
+        Files::default()
+            .reads(sources.iter().filter_map(Source::file))
+            .reads(sources.contains(&Source::Stdin).then_some(STDIN))
+            .reads(&self.dump)
+            .writes("--output", &self.file.output)
+            .writes("--export-edn", &self.export_edn)
+            .writes("--html", &self.html)
+            .check()?;
         let mut out = console.result(&self.file)?;
         let watch = Watch::new(console, sources.len());
         let signals = Signals::caught()?;

@@ -12,6 +12,7 @@ use quorate_traces::words::counted;
 
 use super::console::{Console, Format, create, finish};
 use super::exit::{Ended, Exit, Failure};
+use super::files::Files;
 use super::pages::run::Picture;
 use super::sim::WallTime;
 use super::sim::select::{Selection, Subject};
@@ -44,6 +45,7 @@ pub(super) struct Html {
 
 impl Html {
     pub(super) fn run(&self, console: &Console) -> Ended {
+        Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         let report = run(&plan);
         let asked = self.why.as_millis() as u64;

@@ -7,6 +7,7 @@ mod console;
 mod events;
 mod examples;
 mod exit;
+mod files;
 mod help;
 mod html;
 mod itself;
@@ -30,6 +31,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use console::{Console, Globals};
 use exit::{Ended, Exit, Failure};
+use files::Files;
 
 /// A distributed key-value store whose whole protocol is a value you feed: simulate it, serve it, judge it, replay it
 #[derive(Parser, Debug)]
@@ -85,8 +87,8 @@ enum Command {
 /// Parses the command line and runs the command.
 pub(crate) fn run() -> ExitCode {
     let matches = examples::under(Cli::command()).try_get_matches();
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+        Ok(parsed) => parsed,
         Err(error) => {
             // Help and version are results; a reader that has gone is nobody's failure.
             let _ = error.print();
@@ -94,7 +96,7 @@ pub(crate) fn run() -> ExitCode {
         }
     };
     let console = Console::new(&cli.globals);
-    match dispatch(cli.command, &console) {
+    match Files::of_shared_flags(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
         Ok(exit) => exit.into(),
         Err(Failure { exit, error }) => {
             console.complain("error", exit::words(&error));

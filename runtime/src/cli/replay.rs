@@ -21,6 +21,7 @@ use serde_json::json;
 use super::console::{Console, Format, ResultFile, finish};
 use super::events::{About, Wanted};
 use super::exit::{Ended, Exit, Failure};
+use super::files::{Files, STDIN};
 use super::sim::select::{Selection, Subject, exit_of};
 use super::walk::{Place, interact, save, walk_to, whereabouts};
 use super::{panics, version};
@@ -53,6 +54,8 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn run(&self, console: &Console) -> Ended {
         panics::quiet();
+        let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
+        inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
         if let Subject::File(file) = &self.subject
             && file.to_string_lossy().ends_with(".node.jsonl")
         {
@@ -66,7 +69,7 @@ impl Replay {
             if let Some(place) = self.until {
                 walk_to(&mut journey, place);
             }
-            return interact(journey, self.stop.iter().cloned().zip(stops).collect());
+            return interact(journey, self.stop.iter().cloned().zip(stops).collect(), inputs);
         }
         // The verdict is the one document of `--format json`.
         let start = (console.verbose > 0 && console.format != Format::Json).then(|| session.clone());

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::console::{Console, Format, ResultFile, create, finish};
 use super::events::{About, Wanted};
 use super::exit::{Ended, Exit, Failure, OrExit, words};
+use super::files::Files;
 use super::replay::parted;
 use super::sim::select::{Selection, Subject, exit_of, load};
 use super::{html, panics, units, version, why};
@@ -115,6 +116,7 @@ impl CheckAll {
             let error = anyhow::anyhow!("there is no trace in {}", self.folder.display());
             return Err(Failure { exit: Exit::NothingRun, error });
         }
+        Files::default().reads(&files).writes("--output", &self.file.output).check()?;
         let checked: Vec<Checked> = files.into_iter().map(check).collect();
         let bad = checked.iter().filter(|checked| checked.problem.is_some()).count();
         let digests = checked.iter().filter(|checked| checked.compared_digests).count();
@@ -233,6 +235,7 @@ impl Checked {
 
 impl Show {
     fn run(&self, console: &Console) -> Ended {
+        Files::default().reads([&self.trace]).writes("--output", &self.file.output).check()?;
         let trace = load(&self.trace)?;
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;
@@ -306,6 +309,7 @@ impl Show {
 
 impl Record {
     fn run(&self, console: &Console) -> Ended {
+        Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         if self.node.0 > plan.shape.cluster.nodes {
             return Err(Failure::usage(format!("this cluster has n1 to n{}", plan.shape.cluster.nodes)));

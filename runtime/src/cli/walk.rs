@@ -12,6 +12,7 @@ use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Journey, Session, Ver
 
 use super::console::{finish, tell};
 use super::exit::{Ended, Exit, Failure, OrExit, words};
+use super::files::Files;
 use super::{units, version};
 
 /// Fields of one node that are told at most.
@@ -98,11 +99,13 @@ enum Answer {
 struct Walk {
     journey: Journey,
     conditions: Vec<(String, Condition)>,
+    /// The files that `save` must not overwrite.
+    inputs: Files,
 }
 
 /// Takes commands until the input ends. The exit code is the run's, as far as it has come.
-pub(crate) fn interact(journey: Journey, conditions: Vec<(String, Condition)>) -> Ended {
-    let mut walk = Walk { journey, conditions };
+pub(crate) fn interact(journey: Journey, conditions: Vec<(String, Condition)>, inputs: Files) -> Ended {
+    let mut walk = Walk { journey, conditions, inputs };
     let prompt = io::stdin().is_terminal();
     let mut last = String::new();
     let show = |text: &str| {
@@ -176,7 +179,7 @@ impl Walk {
             }
             "show" => self.show(rest),
             "changes" => self.changes(),
-            "save" if !rest.is_empty() => match save(self.journey.session(), Path::new(rest)) {
+            "save" if !rest.is_empty() => match self.save(Path::new(rest)) {
                 Ok(bytes) => Answer::Text(format!("{rest}: {bytes} bytes\n")),
                 Err(failure) => Answer::Complaint(words(&failure.error)),
             },
@@ -184,6 +187,11 @@ impl Walk {
             "quit" | "q" => Answer::Quit,
             _ => Answer::Complaint(format!("'{line}' is no command; there are\n{HELP}")),
         }
+    }
+
+    fn save(&self, file: &Path) -> Result<usize, Failure> {
+        self.inputs.clone().writes("save", [file]).check()?;
+        save(self.journey.session(), file)
     }
 
     fn here(&self) -> Answer {

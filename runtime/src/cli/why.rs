@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile};
 use super::exit::{Ended, Exit, Failure, OrExit};
+use super::files::Files;
 use super::sim::WallTime;
 use super::sim::select::{Selection, Subject};
 use super::sim::verify::part;
@@ -39,6 +40,7 @@ pub(super) struct Why {
 
 impl Why {
     pub(super) fn run(&self, console: &Console) -> Ended {
+        Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         let Some(why) = why(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
             let error = anyhow::anyhow!("this run does not fail; there is nothing to explain");
@@ -138,6 +140,11 @@ pub(super) struct Diff {
 
 impl Diff {
     pub(super) fn run(&self, console: &Console) -> Ended {
+        Files::default()
+            .reads(self.left.file())
+            .reads(self.right.file())
+            .writes("--output", &self.file.output)
+            .check()?;
         // What cannot be read is told here, where it is known why.
         let (left, _) = self.selection.begin(&self.left, console)?;
         let (right, _) = self.selection.begin(&self.right, console)?;

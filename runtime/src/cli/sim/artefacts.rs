@@ -6,12 +6,17 @@ use std::path::Path;
 use clap::ValueEnum;
 
 use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::cli::files::Files;
 use crate::cli::pages::sweep::Picture;
 
 /// The name of the report that can be merged.
 pub(super) const REPORT: &str = "report.json";
 /// The name of the page for people.
 pub(super) const PAGE: &str = "report.html";
+/// The name of the list of failing seeds.
+pub(super) const FAILURE_LIST: &str = "failures.txt";
+/// Names the file that GitHub Actions shows as the summary of a step.
+const STEP_SUMMARY: &str = "GITHUB_STEP_SUMMARY";
 
 /// A form of report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,12 +31,30 @@ pub(crate) enum Form {
     Github,
 }
 
+impl Form {
+    fn file_name(self) -> &'static str {
+        match self {
+            Form::Json => REPORT,
+            Form::Junit => "junit.xml",
+            Form::Html => PAGE,
+            Form::Github => "summary.md",
+        }
+    }
+}
+
 /// All forms.
 pub(super) const ALL: [Form; 4] = [Form::Json, Form::Junit, Form::Html, Form::Github];
 
 /// Whether this is a job of GitHub Actions.
 pub(super) fn is_github() -> bool {
     std::env::var("GITHUB_ACTIONS").is_ok_and(|set| set == "true")
+}
+
+/// The files that [`write_reports`] writes, and the list of failing seeds.
+pub(super) fn report_files(flag: &'static str, folder: &Path, forms: &[Form]) -> Files {
+    let names = ALL.into_iter().filter(|form| forms.contains(form)).map(Form::file_name).chain([FAILURE_LIST]);
+    let step_summary = std::env::var_os(STEP_SUMMARY).filter(|_| forms.contains(&Form::Github));
+    Files::default().writes(flag, names.map(|name| folder.join(name))).writes(STEP_SUMMARY, step_summary)
 }
 
 /// Writes the reports of these forms into a folder.
@@ -47,13 +70,14 @@ pub(super) fn write_reports(found: &Picture<'_>, folder: &Path, forms: &[Form]) 
         std::fs::write(&file, text).map_err(named).or_exit(Exit::Io)
     };
     for form in forms {
+        let name = form.file_name();
         match form {
-            Form::Json => write(REPORT, tally.write())?,
-            Form::Junit => write("junit.xml", tally.junit())?,
-            Form::Html => write(PAGE, found.html())?,
+            Form::Json => write(name, tally.write())?,
+            Form::Junit => write(name, tally.junit())?,
+            Form::Html => write(name, found.html())?,
             Form::Github => {
-                write("summary.md", tally.markdown())?;
-                if let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY") {
+                write(name, tally.markdown())?;
+                if let Some(summary) = std::env::var_os(STEP_SUMMARY) {
                     let mut file =
                         std::fs::OpenOptions::new().create(true).append(true).open(summary).or_exit(Exit::Io)?;
                     file.write_all(tally.markdown().as_bytes()).or_exit(Exit::Io)?;

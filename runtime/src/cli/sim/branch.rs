@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::select::{self, Faults, Selection, Setting, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure};
+use crate::cli::files::Files;
 use crate::cli::walk::{Place, walk_to};
 use crate::cli::{panics, units};
 
@@ -114,6 +115,7 @@ struct Future {
 impl Branch {
     pub(super) fn run(&self, console: &Console) -> Ended {
         panics::quiet();
+        Files::default().reads(self.point.subject.file()).writes("--output", &self.file.output).check()?;
         let (mut settings, mut changes) = (Vec::new(), Vec::new());
         for set in &self.set {
             match set {

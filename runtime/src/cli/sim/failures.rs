@@ -13,11 +13,12 @@ use quorate_sim::shrink::shrink;
 use quorate_sim::{Plan, Report};
 use quorate_traces::Origin;
 
-use super::artefacts::{Form, annotation};
+use super::artefacts::{FAILURE_LIST, Form, annotation};
 use super::verify::{parting, verify};
 use super::{Run, WallTime};
 use crate::cli::console::{Console, Format, Progress, print_line, tell};
 use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::cli::files::{is_same_file, resolve};
 use crate::cli::pages::run::Picture;
 use crate::cli::{panics, version};
 
@@ -32,6 +33,9 @@ const PAGE_BYTES_MAX: u64 = 2_000_000;
 const WHY_MILLIS: u64 = 2_000;
 /// Failing seeds that are run again, each in a process of its own.
 const VERIFIED_MAX: u64 = 1_000;
+/// The files of a failing seed are named with the seed in hexadecimal and one of these.
+const TRACE_SUFFIX: &str = ".trace.jsonl";
+const PAGE_SUFFIX: &str = ".html";
 
 pub(super) struct Failures<'a> {
     run: &'a Run,
@@ -146,7 +150,7 @@ impl<'a> Failures<'a> {
             story: String::new(),
         };
         let name = format!("{:x}", report.seed);
-        let file = self.run.out.join(format!("{name}.trace.jsonl"));
+        let file = self.run.out.join(format!("{name}{TRACE_SUFFIX}"));
         let saved = trace(&name, version::core(), plan, report, origin).save(&file).or_exit(Exit::Io);
         match saved {
             Ok(()) => Some(file),
@@ -160,7 +164,7 @@ impl<'a> Failures<'a> {
     /// Draws a failing run beside its trace, if pages are asked for.
     fn draw(&mut self, plan: &Plan, report: &Report, trace: Option<&Path>, words: String) {
         let Some(trace) = trace.filter(|_| self.run.forms().contains(&Form::Html)) else { return };
-        let name = format!("{:x}.html", report.seed);
+        let name = format!("{:x}{PAGE_SUFFIX}", report.seed);
         // A run that was made small is asked about soon.
         let why = (!words.is_empty()).then(|| why(plan, &WallTime::start(), WHY_MILLIS)).flatten();
         let words = if words.is_empty() {
@@ -221,7 +225,7 @@ impl<'a> Failures<'a> {
         }
         self.lines.sort();
         std::fs::create_dir_all(&self.run.out).or_exit(Exit::Io)?;
-        std::fs::write(self.run.out.join("failures.txt"), self.lines.join("\n") + "\n").or_exit(Exit::Io)
+        std::fs::write(self.run.out.join(FAILURE_LIST), self.lines.join("\n") + "\n").or_exit(Exit::Io)
     }
 
     /// Tells how many more there were of each kind.
@@ -235,4 +239,20 @@ impl<'a> Failures<'a> {
             }
         }
     }
+}
+
+/// The trace or page of a seed that the sweep would write to the same file as `path`, if that seed fails.
+pub(super) fn seed_file_at(run: &Run, path: &Path) -> Option<PathBuf> {
+    let has_pages = run.forms().contains(&Form::Html);
+    let is_seed_file = |name: &str| {
+        let stem = name.strip_suffix(TRACE_SUFFIX).or_else(|| name.strip_suffix(PAGE_SUFFIX).filter(|_| has_pages));
+        stem.and_then(|stem| u64::from_str_radix(stem, 16).ok()).is_some_and(|seed| run.range().contains(&seed))
+    };
+    // Files from an earlier sweep may be links to `path`. A folder that cannot be listed is taken as empty.
+    let existing = std::fs::read_dir(&run.out).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let names = existing.chain(resolve(path).file_name().map(ToOwned::to_owned));
+    names
+        .filter(|name| name.to_str().is_some_and(is_seed_file))
+        .map(|name| run.out.join(name))
+        .find(|file| is_same_file(file, path))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_sim::tally::Tally;
 
-use super::artefacts::{REPORT, write_reports};
+use super::artefacts::{ALL, FAILURE_LIST, REPORT, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::pages::sweep::Picture;
@@ -25,10 +25,13 @@ pub(crate) struct Merge {
 
 impl Merge {
     pub(super) fn run(&self, console: &Console) -> Ended {
+        let reports: Vec<PathBuf> =
+            self.parts.iter().map(|part| if part.is_dir() { part.join(REPORT) } else { part.clone() }).collect();
+        let lists = reports.iter().map(|report| report.with_file_name(FAILURE_LIST)).filter(|list| list.exists());
+        report_files("--output", &self.output, &ALL).reads(&reports).reads(lists).check()?;
         let mut merged: Option<Tally> = None;
         let mut failures = Vec::new();
-        for part in &self.parts {
-            let file = if part.is_dir() { part.join(REPORT) } else { part.clone() };
+        for file in reports {
             let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", file.display());
             let text = std::fs::read_to_string(&file).map_err(named).or_exit(Exit::Io)?;
             let fits = |error: String| Failure::usage(format!("{}: {error}", file.display()));
@@ -38,7 +41,7 @@ impl Merge {
                 Some(merged) => merged.add(&tally).map_err(fits)?,
             }
             // Absent where nothing failed.
-            if let Ok(list) = std::fs::read_to_string(file.with_file_name("failures.txt")) {
+            if let Ok(list) = std::fs::read_to_string(file.with_file_name(FAILURE_LIST)) {
                 failures.extend(list.lines().map(str::to_string));
             }
         }
@@ -52,7 +55,7 @@ impl Merge {
         let whole = merged.whole();
         let words = text(&whole, self.parts.len());
         let found = Picture { tally: &whole, words: &words, costs: None, pages: &BTreeMap::new() };
-        write_reports(&found, &self.output, &super::artefacts::ALL)?;
+        write_reports(&found, &self.output, &ALL)?;
         write_list(&self.output, failures)?;
         let text = match console.format {
             Format::Text => words.lines().map(|line| console.verdict(line) + "\n").collect(),
@@ -68,7 +71,7 @@ fn write_list(folder: &Path, mut lines: Vec<String>) -> Result<(), Failure> {
     lines.dedup();
     match lines.is_empty() {
         true => Ok(()),
-        false => std::fs::write(folder.join("failures.txt"), lines.join("\n") + "\n").or_exit(Exit::Io),
+        false => std::fs::write(folder.join(FAILURE_LIST), lines.join("\n") + "\n").or_exit(Exit::Io),
     }
 }
 

@@ -206,6 +206,15 @@ pub(crate) enum Subject {
     File(PathBuf),
 }
 
+impl Subject {
+    pub(crate) fn file(&self) -> Option<&Path> {
+        match self {
+            Subject::Seed(_) => None,
+            Subject::File(file) => Some(file),
+        }
+    }
+}
+
 impl FromStr for Subject {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {

@@ -14,6 +14,7 @@ use super::WallTime;
 use super::select::{Selection, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::Files;
 use crate::cli::{panics, units, version};
 
 /// Make a failing run small
@@ -36,10 +37,6 @@ impl Shrink {
     pub(super) fn run(&self, console: &Console) -> Ended {
         panics::quiet();
         let (plan, known) = self.selection.plan(&self.subject)?;
-        let Some(small) = shrink(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
-            let error = anyhow::anyhow!("this run does not fail; there is nothing to make small");
-            return Err(Failure { exit: Exit::NothingRun, error });
-        };
         let name = match (&self.output, &known) {
             (Some(file), _) => file_stem(file),
             (None, Some(trace)) => format!("{}-small", trace.name),
@@ -49,6 +46,11 @@ impl Shrink {
             .output
             .clone()
             .unwrap_or_else(|| PathBuf::from("target/quorate/sim").join(format!("{name}.trace.jsonl")));
+        Files::default().reads(self.subject.file()).writes("--output", [&file]).check()?;
+        let Some(small) = shrink(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
+            let error = anyhow::anyhow!("this run does not fail; there is nothing to make small");
+            return Err(Failure { exit: Exit::NothingRun, error });
+        };
         let origin = Origin {
             seed: plan.shape.seed,
             commit: version::COMMIT.to_string(),

@@ -9,8 +9,8 @@ use quorate_sim::failure::SeedLine;
 use quorate_sim::hunt::{News, Summary, Sweep, sweep};
 use quorate_sim::tally::{Swept, Tally};
 
-use super::artefacts::{Form, PAGE, write_reports};
-use super::failures::Failures;
+use super::artefacts::{Form, PAGE, report_files, write_reports};
+use super::failures::{Failures, seed_file_at};
 use super::verify::{parting, verify};
 use super::{Run, summary};
 use crate::cli::console::{Console, Format, Progress, finish, tell};
@@ -39,6 +39,10 @@ pub(super) fn run(run: &Run, console: &Console) -> Ended {
     if run.count() == 0 {
         return Err(Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("no seed was selected") });
     }
+    report_files("--out", &run.out, &run.forms())
+        .writes("--out", run.file.output.as_deref().and_then(|output| seed_file_at(run, output)))
+        .writes("--output", &run.file.output)
+        .check()?;
     panics::quiet();
     // Time that is over ends the sweep; a signal ends the proof behind it, too.
     let (interrupted, terminated) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));

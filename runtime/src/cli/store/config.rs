@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::Files;
 
 /// Write the configuration of a new cluster
 #[derive(Args, Debug)]
@@ -99,8 +100,12 @@ impl New {
                 "{there}: there already, and nothing was written; --force writes over it, --out DIR writes elsewhere"
             )));
         }
-        std::fs::create_dir_all(&self.out).with_context(|| self.out.display().to_string()).or_exit(Exit::Io)?;
         let secrets = if cluster.needs_secrets() { &SECRETS[..] } else { &[] };
+        Files::default()
+            .writes("--out", secrets.iter().map(|(file, _)| self.place(file)))
+            .writes("--out", cluster.members().map(|(name, _)| path(name)))
+            .check()?;
+        std::fs::create_dir_all(&self.out).with_context(|| self.out.display().to_string()).or_exit(Exit::Io)?;
         let mut written = Vec::new();
         for (file, what) in secrets {
             let is_new = write_secret(&self.place(file)).or_exit(Exit::Io)?;

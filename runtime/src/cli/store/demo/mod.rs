@@ -31,6 +31,7 @@ use super::interrupted::interrupted;
 use super::record::Recorder;
 use crate::cli::console::{self, Console, Format, ResultFile, print_line, tell};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::{Files, resolve};
 use crate::cli::units::{self, grouped, show};
 use behind::{Behind, Served};
 use broom::Broom;
@@ -137,6 +138,7 @@ impl Demo {
         if folder.join("n1").exists() {
             return Err(Failure::usage(format!("{} holds an earlier demo", folder.display())));
         }
+        self.check_outputs(&folder)?;
         std::fs::create_dir_all(&folder).or_exit(Exit::Io)?;
         // The children are found by absolute paths, wherever they are started.
         let folder = folder.canonicalize().or_exit(Exit::Io)?;
@@ -172,6 +174,25 @@ impl Demo {
         Ok(exit)
     }
 
+    fn history_file(&self, folder: &Path) -> PathBuf {
+        self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"))
+    }
+
+    /// Refuses outputs that would overwrite each other, or the configuration, log or data of a node.
+    fn check_outputs(&self, folder: &Path) -> Result<(), Failure> {
+        for node_folder in (1..=self.nodes).map(|node| resolve(&folder.join(format!("n{node}")))) {
+            let mut outputs = self.record.iter().chain(&self.file.output);
+            if let Some(output) = outputs.find(|output| resolve(output).starts_with(&node_folder)) {
+                return Err(Failure::usage(format!(
+                    "the output {} is inside the node folder {}; nothing was written; choose another path",
+                    output.display(),
+                    node_folder.display()
+                )));
+            }
+        }
+        Files::default().writes("--record", [self.history_file(folder)]).writes("--output", &self.file.output).check()
+    }
+
     fn print(&self, console: &Console, outcome: &Outcome) -> Result<(), Failure> {
         let Outcome { judgement, headline, table, object } = outcome;
         let text = match console.format {
@@ -201,7 +222,7 @@ impl Demo {
             ready = cluster.ready(READY_PATIENCE) => ready.or_exit(Exit::Unreachable)?,
             exit = stop.wait() => return Ok((None, exit)),
         }
-        let history = self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"));
+        let history = self.history_file(folder);
         let recorder = Recorder::new(console::create(&history)?);
         let load = Load::new(recorder, cluster.addresses());
         let mut facts = Facts { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
