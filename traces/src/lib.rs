@@ -18,6 +18,7 @@
 //! | corpus.rs | the committed traces and the page that lists them |
 //! | lines.rs | bounded JSON lines with errors that name file and line |
 //! | node.rs | node traces: record, read, replay |
+//! | node_log.rs | the steps of a node trace of any build, as plain JSON |
 //!
 //! This crate runs no cluster and draws nothing: a plan that was drawn once is data and outlives its generator.
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ mod kind;
 mod lines;
 pub mod names;
 mod node;
+mod node_log;
 mod op;
 mod plan;
 mod trace;
@@ -39,6 +41,7 @@ pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use node::{Divergence, NodeTrace, Step};
+pub use node_log::{LoggedStep, NodeLog};
 pub use op::{Do, Lasts, Level, Op, Retry};
 pub use plan::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Patience, Phases, Plan, Scheduler,

@@ -10,12 +10,13 @@
 //! ```
 //!
 //! The snapshot's fields are those of the build that wrote it, so it is for builds whose node has the same fields; a
-//! build that cannot read it says so.
+//! build that cannot read it says so, and can still read the steps as a [`NodeLog`](crate::NodeLog).
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
 use quorate_core::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -121,28 +122,13 @@ impl NodeTrace {
     /// # Errors
     /// The first line that is not what it should be.
     pub fn read(text: &str) -> Result<Self, LineError> {
-        // A process that was killed while it wrote a line has left a part of it.
-        let whole = text.rfind('\n').map_or(text, |end| &text[..=end]);
-        let mut lines = lines(whole);
-        let nothing = LineError { line: 1, problem: "an empty file is no trace".into() };
-        let first = lines.next().unwrap_or(Err(nothing))?;
-        if first.fields.get("quorate_node").and_then(serde_json::Value::as_u64) != Some(u64::from(VERSION)) {
-            return Err(first.wrong("a node trace begins with {\"quorate_node\":1,…}"));
-        }
-        let Header { core, node, .. } = first.parse()?;
-        let bytes = from_base64(&node).ok_or_else(|| first.wrong("the node's state is not base64"))?;
-        let start = postcard::from_bytes(&bytes);
-        let start = start.map_err(|_| first.wrong("the node's state is damaged, or of a build with another node"))?;
-        let mut trace = Self { core, start, steps: Vec::new() };
-        for line in lines {
-            let line = line?;
-            if line.fields.contains_key("input") {
-                trace.steps.push(line.parse()?);
-            } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
-                return Err(line.wrong("not a step: an unknown kind of line"));
-            }
-        }
-        Ok(trace)
+        // Postcard does not name fields. Leftover bytes show that the state was written with other types.
+        let decode = |bytes: &[u8]| match postcard::take_from_bytes(bytes) {
+            Ok((node, [])) => Ok(node),
+            Ok(_) | Err(_) => Err("the node's state is damaged, or of a build with another node"),
+        };
+        let (core, start, steps) = read_lines(text, decode)?;
+        Ok(Self { core, start, steps })
     }
 
     /// Reads a file.
@@ -153,4 +139,32 @@ impl NodeTrace {
         let text = read_file(file)?;
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }
+}
+
+/// Parses a node trace into the writer's fingerprint, the initial state and the steps.
+pub(crate) fn read_lines<State, S: Serialize + DeserializeOwned>(
+    text: &str,
+    decode_state: impl FnOnce(&[u8]) -> Result<State, &'static str>,
+) -> Result<(String, State, Vec<S>), LineError> {
+    // A process that was killed while it wrote a line has left a part of it.
+    let whole = text.rfind('\n').map_or(text, |end| &text[..=end]);
+    let mut lines = lines(whole);
+    let nothing = LineError { line: 1, problem: "an empty file is no trace".into() };
+    let first = lines.next().unwrap_or(Err(nothing))?;
+    if first.fields.get("quorate_node").and_then(serde_json::Value::as_u64) != Some(u64::from(VERSION)) {
+        return Err(first.wrong("a node trace begins with {\"quorate_node\":1,…}"));
+    }
+    let Header { core, node, .. } = first.parse()?;
+    let bytes = from_base64(&node).ok_or_else(|| first.wrong("the node's state is not base64"))?;
+    let state = decode_state(&bytes).map_err(|problem| first.wrong(problem))?;
+    let mut steps = Vec::new();
+    for line in lines {
+        let line = line?;
+        if line.fields.contains_key("input") {
+            steps.push(line.parse()?);
+        } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
+            return Err(line.wrong("not a step: an unknown kind of line"));
+        }
+    }
+    Ok((core, state, steps))
 }

@@ -13,6 +13,7 @@ mod html;
 mod itself;
 mod pages;
 mod panics;
+mod recording;
 mod replay;
 mod sim;
 mod snapshot;

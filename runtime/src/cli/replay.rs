@@ -15,16 +15,16 @@ use std::str::FromStr;
 use clap::Args;
 use quorate_sim::failure::{Circumstances, block};
 use quorate_sim::{Condition, EVENTS_MAX, Halt, Journey, Moment, Report, Session, VerdictWord};
-use quorate_traces::{NodeTrace, PlanTrace};
+use quorate_traces::PlanTrace;
 use serde_json::json;
 
 use super::console::{Console, Format, ResultFile, finish};
 use super::events::{About, Wanted};
 use super::exit::{Ended, Exit, Failure};
 use super::files::{Files, STDIN};
-use super::sim::select::{Selection, Subject, exit_of};
+use super::sim::select::{Selection, Subject};
 use super::walk::{Place, interact, save, walk_to, whereabouts};
-use super::{panics, version};
+use super::{panics, recording, version};
 
 /// Run a trace, a snapshot or a seed again, to its end or step by step
 #[derive(Args, Debug)]
@@ -57,7 +57,7 @@ impl Replay {
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
         inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
         if let Subject::File(file) = &self.subject
-            && file.to_string_lossy().ends_with(".node.jsonl")
+            && recording::is_recording(file)
         {
             return self.node(file, console);
         }
@@ -151,7 +151,7 @@ impl Replay {
         (journey.into_session(), moment)
     }
     fn node(&self, file: &Path, console: &Console) -> Ended {
-        let trace = NodeTrace::load(file).map_err(|error| Failure { exit: exit_of(&error), error: error.into() })?;
+        let trace = recording::load(file)?;
         let steps = trace.steps.len();
         let (text, exit) = match trace.replay() {
             Ok(_) => (format!("OK  {steps} steps, each answered as it was recorded\n"), Exit::Ok),

@@ -8,7 +8,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use quorate_core::id::NodeId;
 use quorate_sim::{EVENTS_MAX, Session, record, run};
-use quorate_traces::{NodeTrace, PlanTrace, VerdictWord};
+use quorate_traces::{PlanTrace, VerdictWord};
 use serde_json::{Value, json};
 
 use super::console::{Console, Format, ResultFile, create, finish};
@@ -16,8 +16,8 @@ use super::events::{About, Wanted};
 use super::exit::{Ended, Exit, Failure, OrExit, words};
 use super::files::Files;
 use super::replay::parted;
-use super::sim::select::{Selection, Subject, exit_of, load};
-use super::{html, panics, units, version, why};
+use super::sim::select::{Selection, Subject, load};
+use super::{html, panics, recording, units, version, why};
 
 /// Look at recorded runs, and check them all
 #[derive(Args, Debug)]
@@ -49,6 +49,7 @@ struct CheckAll {
 /// Print a trace as people read it
 #[derive(Args, Debug)]
 struct Show {
+    /// A plan trace, or a node recording (NAME.node.jsonl) of any build
     trace: PathBuf,
     /// Only what concerns this node, such as n2
     #[arg(long, value_parser = node, value_name = "NODE")]
@@ -109,6 +110,14 @@ struct Checked {
 impl CheckAll {
     fn run(&self, console: &Console) -> Ended {
         let started = Instant::now();
+        if !self.folder.is_dir() {
+            let error = anyhow::anyhow!(
+                "there is no folder {}; name a folder that contains .trace.jsonl or .node.jsonl files: \
+                 quorate trace check-all FOLDER",
+                self.folder.display()
+            );
+            return Err(Failure { exit: Exit::Io, error });
+        }
         let mut files = Vec::new();
         collect(&self.folder, &mut files)?;
         files.sort();
@@ -154,7 +163,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
         let name = path.to_string_lossy();
         if path.is_dir() {
             collect(&path, files)?;
-        } else if name.ends_with(".trace.jsonl") || name.ends_with(".node.jsonl") {
+        } else if name.ends_with(".trace.jsonl") || recording::is_recording(&path) {
             files.push(path);
         }
     }
@@ -162,7 +171,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
 }
 
 fn check(file: PathBuf) -> Checked {
-    if file.to_string_lossy().ends_with(".node.jsonl") {
+    if recording::is_recording(&file) {
         return check_node(file);
     }
     let trace = match load(&file) {
@@ -193,7 +202,7 @@ fn check(file: PathBuf) -> Checked {
 
 /// A node trace is for the sources that wrote it; elsewhere its snapshot may not even be readable.
 fn check_node(file: PathBuf) -> Checked {
-    let outcome = NodeTrace::load(&file);
+    let outcome = recording::load(&file);
     let (problem, verdict, compared_digests) = match outcome {
         Ok(trace) if trace.core != version::core() => (None, "of other sources", false),
         Ok(trace) => match trace.replay() {
@@ -203,7 +212,8 @@ fn check_node(file: PathBuf) -> Checked {
                 (Some((Exit::Diverged, words)), "diverged", true)
             }
         },
-        Err(error) => (Some((exit_of(&error), error.to_string())), "unreadable", false),
+        Err(Failure { exit: Exit::Incompatible, .. }) => (None, "of other sources", false),
+        Err(Failure { exit, error }) => (Some((exit, error.to_string())), "unreadable", false),
     };
     Checked { file, problem, verdict: verdict.to_string(), compared_digests }
 }
@@ -236,6 +246,13 @@ impl Checked {
 impl Show {
     fn run(&self, console: &Console) -> Ended {
         Files::default().reads([&self.trace]).writes("--output", &self.file.output).check()?;
+        if recording::is_recording(&self.trace) {
+            if self.node.is_some() || self.key.is_some() || self.wanted.events {
+                return Err(Failure::usage("--node, --key and --events need a plan trace, not a node recording"));
+            }
+            console.print(&self.file, &recording::show(&self.trace, console.format)?)?;
+            return Ok(Exit::Ok);
+        }
         let trace = load(&self.trace)?;
         if self.wanted.events {
             let session = Session::new(&trace.plan).map_err(Failure::usage)?;

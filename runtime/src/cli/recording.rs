@@ -1,0 +1,70 @@
+//! Opens node recordings (`NAME.node.jsonl`), including those of other builds.
+//!
+//! Every build can list the steps of a recording. A replay starts from the node's in-memory state, so it needs a build
+//! whose node has the same layout.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use anyhow::anyhow;
+use quorate_traces::{LoggedStep, NodeLog, NodeTrace, TraceError};
+
+use super::console::Format;
+use super::exit::{Exit, Failure};
+use super::sim::select::exit_of;
+use super::version;
+
+pub(crate) fn is_recording(file: &Path) -> bool {
+    file.to_string_lossy().ends_with(".node.jsonl")
+}
+
+/// Loads a recording for replay. Fails with [`Exit::Incompatible`] if it is well formed but needs another build.
+pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
+    NodeTrace::load(file).map_err(|error| match NodeLog::load(file) {
+        Ok(log) if log.core != version::core() => Failure {
+            exit: Exit::Incompatible,
+            error: anyhow!(
+                "{name}: this build cannot restore the recorded node, because its state or messages have another layout; \
+                 replay it with the build that wrote it (core {}), or read its {} steps with `quorate trace show {name}`",
+                writer(&log),
+                log.steps.len(),
+                name = file.display(),
+            ),
+        },
+        Ok(_) => failure(error),
+        Err(malformed) => failure(malformed),
+    })
+}
+
+/// The steps of a recording: as text, as one JSON document, or as one JSON object per line.
+pub(crate) fn show(file: &Path, format: Format) -> Result<String, Failure> {
+    let log = NodeLog::load(file).map_err(failure)?;
+    Ok(match format {
+        Format::Text => text(&log),
+        Format::Json => {
+            let object = serde_json::json!({"schema": "quorate.recording/1", "core": log.core, "steps": log.steps});
+            format!("{object}\n")
+        }
+        Format::Jsonl => log.steps.iter().map(|step| format!("{}\n", serde_json::json!(step))).collect(),
+    })
+}
+
+fn text(log: &NodeLog) -> String {
+    let mut text = format!("node recording  {} steps  core {}\n", log.steps.len(), writer(log));
+    for (index, LoggedStep { now, input, effects, .. }) in log.steps.iter().enumerate() {
+        writeln!(text, "step {index} at {}us  {input}", now["monotonic"]).expect("writing to a string cannot fail");
+        for effect in effects {
+            writeln!(text, "  -> {effect}").expect("writing to a string cannot fail");
+        }
+    }
+    text
+}
+
+/// `quorate serve` does not record its fingerprint.
+fn writer(log: &NodeLog) -> &str {
+    if log.core.is_empty() { "unknown" } else { &log.core }
+}
+
+fn failure(error: TraceError) -> Failure {
+    Failure { exit: exit_of(&error), error: error.into() }
+}
