@@ -1,0 +1,175 @@
+//! Traces, snapshots and node recordings written by released binaries open in this build.
+//!
+//! `recordings/write` made the files. The protocol may have changed since, so no test expects a recorded digest, verdict
+//! or effect from today's run.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use quorate_sim::{Session, build_fingerprint};
+use quorate_traces::{NodeTrace, PlanTrace};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const RELEASES: [&str; 2] = ["303aaef", "c59d46f"];
+const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
+const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
+const RECORDINGS: [(&str, &str); 3] =
+    [("303aaef", "simulated.node.jsonl"), ("c59d46f", "simulated.node.jsonl"), ("c59d46f", "served.node.jsonl")];
+
+/// The files of one release, decompressed into a working directory.
+struct Release(TempDir);
+
+impl Release {
+    fn unpack(commit: &str) -> Self {
+        let folder = TempDir::new().unwrap();
+        for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recordings").join(commit)).unwrap()
+        {
+            let entry = entry.unwrap();
+            let (name, mut source) = (entry.file_name().into_string().unwrap(), File::open(entry.path()).unwrap());
+            let mut target = File::create(folder.path().join(name.trim_end_matches(".gz"))).unwrap();
+            if name.ends_with(".gz") {
+                std::io::copy(&mut flate2::read::GzDecoder::new(source), &mut target).unwrap();
+            } else {
+                std::io::copy(&mut source, &mut target).unwrap();
+            }
+        }
+        Release(folder)
+    }
+
+    fn bytes(&self, name: &str) -> Vec<u8> {
+        fs::read(self.0.path().join(name)).unwrap()
+    }
+
+    fn text(&self, name: &str) -> String {
+        String::from_utf8(self.bytes(name)).unwrap()
+    }
+
+    /// The event and the digest that the release printed when it saved a snapshot.
+    fn position(&self, snapshot: &str) -> (u64, u64) {
+        let position = &json(&self.text("snapshots.json"))[snapshot];
+        (position["event"].as_u64().unwrap(), u64::from_str_radix(position["digest"].as_str().unwrap(), 16).unwrap())
+    }
+
+    /// Runs `quorate`, checks its exit code, and returns stdout and stderr.
+    fn run(&self, line: &str, codes: &[i32]) -> (String, String) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let output = command.args(line.split(' ')).current_dir(self.0.path()).output().unwrap();
+        let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+        assert!(codes.contains(&output.status.code().unwrap()), "{line}: {}\n{stdout}{stderr}", output.status);
+        (stdout, stderr)
+    }
+}
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap()
+}
+
+#[test]
+fn released_traces_replay_to_a_verdict() {
+    for commit in RELEASES {
+        let release = Release::unpack(commit);
+        for name in TRACES {
+            let text = release.text(name);
+            let plan = PlanTrace::read(&text).unwrap().plan;
+            let lines_with = |field: &str| text.lines().filter(|line| json(line).get(field).is_some()).count();
+            assert_eq!((plan.ops.len(), plan.faults.len()), (lines_with("op"), lines_with("fault")), "{commit}/{name}");
+
+            let (shown, _) = release.run(&format!("trace show {name}"), &[0]);
+            assert!(shown.contains("expects violation of linearizable"), "{commit}/{name}: {shown}");
+
+            let result = json(&release.run(&format!("replay {name} --format json"), &[0, 1]).0);
+            // These runs use R=1 and W=1, so a stale read is the only violation that they may show.
+            assert!(result["verdict"] == "ok" || result["property"] == "linearizable", "{commit}/{name}: {result}");
+        }
+    }
+}
+
+#[test]
+fn released_snapshots_give_their_event_and_digest() {
+    for commit in RELEASES {
+        let release = Release::unpack(commit);
+        for name in SNAPSHOTS {
+            let (session, rerun) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
+            let rerun = rerun.expect("another build wrote it");
+            assert_eq!((rerun.saved_events, rerun.saved_digest), release.position(name), "{commit}/{name}");
+            assert_eq!(rerun.is_identical, (session.events(), session.digest()) == release.position(name));
+            assert_eq!(session.plan().ops.len(), 150, "{commit}/{name}");
+        }
+    }
+}
+
+#[test]
+fn released_snapshots_replay_to_the_end_and_say_whether_the_run_differs() {
+    for commit in RELEASES {
+        let release = Release::unpack(commit);
+        for name in SNAPSHOTS {
+            let (session, rerun) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
+            let (stdout, stderr) = release.run(&format!("replay {name} --format json"), &[0]);
+            assert_eq!(json(&stdout)["digest"], format!("q:{:016x}", quorate_sim::run(session.plan()).digest));
+
+            let outcome = if rerun.unwrap().is_identical { "the run is the same" } else { "the run now differs" };
+            let expected = format!("re-ran its plan to event {}; {outcome}", release.position(name).0);
+            assert!(stderr.contains(&expected), "{commit}/{name}: {stderr}");
+        }
+    }
+}
+
+#[test]
+fn released_snapshots_can_be_branched_compared_and_saved_again() {
+    for commit in RELEASES {
+        let release = Release::unpack(commit);
+        let (branched, _) = release.run("sim branch early.snap@80 --set heal", &[0]);
+        assert!(branched.starts_with("from event 80 "), "{commit}: {branched}");
+
+        release.run("replay early.snap --until 73 --save-snapshot new.snap", &[0]);
+        for flags in ["", " --apart"] {
+            let (compared, stderr) = release.run(&format!("trace diff early.snap new.snap{flags}"), &[0]);
+            assert_eq!(compared, "OK  the two runs are one\n");
+            assert_eq!(stderr.matches("re-ran its plan").count(), 1, "{commit}: {stderr}");
+        }
+    }
+}
+
+#[test]
+fn damaged_released_snapshot_is_refused() {
+    let release = Release::unpack("c59d46f");
+    let bytes = release.bytes("early.snap");
+    for length in [10, 30, bytes.len() - 1] {
+        fs::write(release.0.path().join("short.snap"), &bytes[..length]).unwrap();
+        assert!(release.run("replay short.snap", &[2]).1.contains("damaged"));
+    }
+}
+
+#[test]
+fn released_node_recordings_show_every_step() {
+    for (commit, name) in RECORDINGS {
+        let release = Release::unpack(commit);
+        let steps: Vec<Value> = release.text(name).lines().skip(1).map(json).collect();
+        let (shown, _) = release.run(&format!("trace show {name} --format jsonl"), &[0]);
+        assert!(shown.lines().map(json).eq(steps.iter().cloned()), "{commit}/{name}");
+
+        let (shown, _) = release.run(&format!("trace show {name}"), &[0]);
+        assert_eq!(shown.lines().filter(|line| line.starts_with("step ")).count(), steps.len(), "{commit}/{name}");
+    }
+}
+
+#[test]
+fn released_node_recordings_replay_or_name_the_build_that_they_need() {
+    for (commit, name) in RECORDINGS {
+        let release = Release::unpack(commit);
+        let steps = release.text(name).lines().count() - 1;
+        let line = format!("replay {name}");
+        let (said, expected) = match NodeTrace::read(&release.text(name)).map(|trace| trace.replay()) {
+            Ok(Ok(_)) => (release.run(&line, &[0]).0, format!("OK  {steps} steps")),
+            Ok(Err(divergence)) => (release.run(&line, &[5]).0, format!("step {} of {steps}", divergence.step)),
+            Err(_) => (release.run(&line, &[6]).1, format!("read its {steps} steps with `quorate trace show {name}`")),
+        };
+        assert!(said.contains(&expected), "{commit}/{name}: {said}");
+
+        // A trace in the same folder may come to another verdict today.
+        let (checked, _) = release.run("trace check-all .", &[0, 1]);
+        assert!(checked.contains(&format!("OK  ./{name}  of other sources")), "{commit}: {checked}");
+    }
+}
