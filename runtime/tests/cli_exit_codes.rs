@@ -82,6 +82,17 @@ fn commands_end_as_the_table_says() {
 }
 
 #[test]
+fn commands_in_an_empty_folder_say_what_they_need() {
+    let folder = TempDir::new().unwrap();
+    for (line, advice) in
+        [("trace check-all", "quorate trace check-all FOLDER"), ("sim merge . -o all", "--report json")]
+    {
+        let (code, _, stderr) = run(folder.path(), line);
+        assert!(code == 74 && stderr.contains(advice), "quorate {line}: {code}: {stderr}");
+    }
+}
+
+#[test]
 fn the_table_that_is_printed_has_every_code() {
     let folder = folder();
     let (_, table, _) = run(folder.path(), "help exit-codes");

@@ -32,7 +32,12 @@ impl Merge {
         let mut merged: Option<Tally> = None;
         let mut failures = Vec::new();
         for file in reports {
-            let named = |error: std::io::Error| anyhow::anyhow!("{}: {error}", file.display());
+            let named = |error: std::io::Error| {
+                anyhow::anyhow!(
+                    "{}: {error}; each shard needs a report from `quorate sim --shard I/N --report json --out DIR`",
+                    file.display()
+                )
+            };
             let text = std::fs::read_to_string(&file).map_err(named).or_exit(Exit::Io)?;
             let fits = |error: String| Failure::usage(format!("{}: {error}", file.display()));
             let tally = Tally::read(&text).map_err(fits)?;

@@ -349,7 +349,10 @@ impl Nodes {
         }
         Err(Failure {
             exit: Exit::Unreachable,
-            error: anyhow::anyhow!("no node could be reached; {}", refused.join("; ")),
+            error: anyhow::anyhow!(
+                "no node could be reached; {}\nStart the node, or name a running one with --addr HOST:PORT",
+                refused.join("; ")
+            ),
         })
     }
 }
