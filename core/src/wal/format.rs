@@ -16,8 +16,8 @@
 //! | 48     | 12 each | index    | length, label and crc32c of each record                                  |
 //! |        |       | records    | one behind the other, then zeros up to `bytes`                           |
 //!
-//! Format 1 was the same but for a checksum without the magic, and held the records of an earlier store: it is recognised
-//! and refused. What a flipped bit makes of a magic has no sound checksum, so damage is never taken for another format.
+//! Format 1 was the same but for a checksum without the magic, and held the records of an earlier store: it can be read
+//! for a migration, but not opened. What a flipped bit makes of a magic has no sound checksum, so damage is never taken for another format.
 //!
 //! The header's checksum covers the checksums of the records, so a header that reads well names exactly which record
 //! does not. Decoding checks every number against the room there is before it allocates.
@@ -42,14 +42,16 @@ pub(super) const BATCH_BYTES_LIMIT: u32 = 64 << 20;
 pub(super) const BATCH_RECORDS_LIMIT: u32 = 65_536;
 
 /// The number of this format.
-pub(super) const FORMAT: u8 = 2;
-const MAGIC: [u8; 4] = *b"QWL2";
+pub const FORMAT: u8 = 2;
+pub(super) const MAGIC: [u8; 4] = *b"QWL2";
+pub(super) const MAGIC_OF_FORMAT_1: [u8; 4] = *b"QWL1";
 /// Where the part of the header begins that its checksum covers beside the magic.
 const CHECKED_FROM: usize = 8;
 
 /// The checksum of header and index.
 fn checksum_of(magic: [u8; 4], header: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&magic), &header[CHECKED_FROM..])
+    let of_magic = if magic == MAGIC_OF_FORMAT_1 { 0 } else { crc32c::crc32c(&magic) };
+    crc32c::crc32c_append(of_magic, &header[CHECKED_FROM..])
 }
 
 /// The length of a batch with `records` records of `payload` bytes together, padded to `block_bytes`.
@@ -122,8 +124,8 @@ impl Header {
 
 /// The fixed part of a header that claims to be a batch of `segment` at `offset`: how many bytes header and index
 /// take. None if it cannot be one. Says nothing about the checksum.
-pub(super) fn header_bytes(fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
-    if fixed.starts_with(&MAGIC) { claimed_bytes(fixed, segment, offset, room) } else { None }
+pub(super) fn header_bytes(magic: [u8; 4], fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
+    if fixed.starts_with(&magic) { claimed_bytes(fixed, segment, offset, room) } else { None }
 }
 
 /// As [`header_bytes`], of a batch of any format: they all begin alike.
@@ -147,20 +149,22 @@ pub(super) fn claimed_bytes(fixed: &[u8], segment: SegmentId, offset: u32, room:
 pub(super) fn other_format(bytes: &[u8]) -> Option<u8> {
     let magic: [u8; 4] = *bytes.first_chunk()?;
     let (digit, checksum) = (magic[3], u32_at(bytes, 4));
-    let expected = match digit {
-        b'1' => crc32c::crc32c(&bytes[CHECKED_FROM..]),
-        _ => checksum_of(magic, bytes),
-    };
-    (magic != MAGIC && checksum == expected).then(|| digit.wrapping_sub(b'0'))
+    (magic != MAGIC && checksum == checksum_of(magic, bytes)).then(|| digit.wrapping_sub(b'0'))
 }
 
 /// Decodes header and index, `bytes` being exactly as long as [`header_bytes`] said. Also returns the checksum.
-pub(super) fn decode(bytes: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<(Header, u32)> {
-    if header_bytes(bytes, segment, offset, room)? as usize != bytes.len() {
+pub(super) fn decode(
+    magic: [u8; 4],
+    bytes: &[u8],
+    segment: SegmentId,
+    offset: u32,
+    room: u64,
+) -> Option<(Header, u32)> {
+    if header_bytes(magic, bytes, segment, offset, room)? as usize != bytes.len() {
         return None;
     }
     let checksum = u32_at(bytes, 4);
-    if checksum_of(MAGIC, bytes) != checksum {
+    if checksum_of(magic, bytes) != checksum {
         return None;
     }
     let index: Vec<Entry> = bytes[HEADER_BYTES as usize..]
@@ -218,8 +222,8 @@ mod tests {
     #[test]
     fn what_is_encoded_is_decoded() {
         let (bytes, checksum) = header().encode();
-        assert_eq!(header_bytes(&bytes, SEGMENT, 512, 512), Some(HEADER_BYTES + 2 * INDEX_BYTES));
-        assert_eq!(decode(&bytes, SEGMENT, 512, 512), Some((header(), checksum)));
+        assert_eq!(header_bytes(MAGIC, &bytes, SEGMENT, 512, 512), Some(HEADER_BYTES + 2 * INDEX_BYTES));
+        assert_eq!(decode(MAGIC, &bytes, SEGMENT, 512, 512), Some((header(), checksum)));
         assert_eq!((header().mark(), header().last()), (LogPosition(39), LogPosition(41)));
     }
 
@@ -229,7 +233,7 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut turned = bytes.to_vec();
             turned[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&turned, SEGMENT, 512, 512), None, "bit {bit}");
+            assert_eq!(decode(MAGIC, &turned, SEGMENT, 512, 512), None, "bit {bit}");
         }
     }
 
@@ -268,11 +272,11 @@ mod tests {
             ("records whose sum overflows a word", 48, u32::MAX),
         ];
         for (what, at, word) in table {
-            assert_eq!(decode(&forged(at, word), SEGMENT, 512, 512), None, "{what}");
+            assert_eq!(decode(MAGIC, &forged(at, word), SEGMENT, 512, 512), None, "{what}");
         }
-        assert!(decode(&forged(44, 2), SEGMENT, 512, 512).is_some(), "the forger can forge");
+        assert!(decode(MAGIC, &forged(44, 2), SEGMENT, 512, 512).is_some(), "the forger can forge");
         for length in 0..header().encode().0.len() {
-            assert_eq!(decode(&header().encode().0[..length], SEGMENT, 512, 512), None, "{length} bytes of it");
+            assert_eq!(decode(MAGIC, &header().encode().0[..length], SEGMENT, 512, 512), None, "{length} bytes of it");
         }
     }
 
@@ -284,7 +288,7 @@ mod tests {
             extreme[at..at + width].fill(0xff);
             let checksum = checksum_of(MAGIC, &extreme);
             extreme[4..8].copy_from_slice(&checksum.to_le_bytes());
-            assert_eq!(decode(&extreme, SEGMENT, 512, 512).is_none(), refused, "at {at}");
+            assert_eq!(decode(MAGIC, &extreme, SEGMENT, 512, 512).is_none(), refused, "at {at}");
         }
     }
 }

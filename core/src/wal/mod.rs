@@ -57,8 +57,9 @@ use serde::{Deserialize, Serialize};
 
 pub use batch::{Batch, BatchId, Prepare};
 pub use disk::{Disk, DiskError, SegmentId};
+pub use format::FORMAT;
 pub use log::{Committed, Log, Prepared};
-pub use recovery::{Cut, Lost, OpenError, Record, Recovered};
+pub use recovery::{Cut, Lost, OpenError, Record, Recovered, foreign_format, read_format_1};
 
 pub(crate) use recovery::MARKS as RECOVERY_MARKS;
 

@@ -33,6 +33,8 @@ impl SegmentFile {
 pub(super) struct Reader<'disk, D: ?Sized> {
     pub(super) disk: &'disk mut D,
     pub(super) segments: Vec<SegmentFile>,
+    /// The magic of the format that is read. Batches of any other format are not seen.
+    magic: [u8; 4],
     window: Window,
     /// How far the next window reaches.
     ahead: u64,
@@ -49,7 +51,12 @@ struct Window {
 
 impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
     pub(super) fn new(disk: &'disk mut D, segments: Vec<SegmentFile>) -> Self {
-        Self { disk, segments, window: Window::default(), ahead: WINDOW_BYTES.start, known: None }
+        Self { disk, segments, magic: format::MAGIC, window: Window::default(), ahead: WINDOW_BYTES.start, known: None }
+    }
+
+    /// The same reader, for batches of format 1.
+    pub(super) fn for_format_1(self) -> Self {
+        Self { magic: format::MAGIC_OF_FORMAT_1, known: None, ..self }
     }
 
     /// Exactly `count` bytes, or None where the segment ends before.
@@ -88,9 +95,11 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         let Some(fixed) = self.reach(segment, offset, u64::from(HEADER_BYTES))? else { return Ok(None) };
         let (at, room) = (offset as u32, found.bytes - offset);
         // A search looks at every sector, so it looks into the window instead of taking a part of it.
-        let Some(length) = format::header_bytes(&self.window.bytes[fixed], found.id, at, room) else { return Ok(None) };
+        let Some(length) = format::header_bytes(self.magic, &self.window.bytes[fixed], found.id, at, room) else {
+            return Ok(None);
+        };
         let Some(whole) = self.bytes(segment, offset, u64::from(length))? else { return Ok(None) };
-        let decoded = format::decode(&whole, found.id, at, room);
+        let decoded = format::decode(self.magic, &whole, found.id, at, room);
         Ok(decoded.map(|(header, checksum)| Batch { segment, header, checksum }))
     }
 
@@ -167,7 +176,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         let found = self.segments[segment];
         let fixed = self.bytes(segment, offset, u64::from(HEADER_BYTES))?;
         let room = found.bytes.saturating_sub(offset);
-        Ok(fixed.is_some_and(|fixed| format::header_bytes(&fixed, found.id, offset as u32, room).is_some()))
+        Ok(fixed.is_some_and(|fixed| format::header_bytes(self.magic, &fixed, found.id, offset as u32, room).is_some()))
     }
 }
 

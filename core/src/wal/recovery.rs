@@ -146,6 +146,43 @@ impl Log {
     }
 }
 
+/// The format number of a log that [`Log::open`] cannot open because another release wrote it. `None` for the current
+/// format and for an empty log. Writes nothing.
+///
+/// # Errors
+/// [`OpenError::Disk`] or [`OpenError::Mixed`].
+pub fn foreign_format<D: Disk + ?Sized>(disk: &mut D) -> Result<Option<u8>, OpenError> {
+    let segments = list(disk)?;
+    let mut reader = Reader::new(disk, segments);
+    if let Some(theirs) = reader.other_format()? {
+        return Ok(Some(theirs));
+    }
+    for segment in 0..reader.segments.len() {
+        if reader.batch(segment, 0)?.is_some() {
+            return Ok(None);
+        }
+    }
+    // No segment begins with a readable batch. A damaged log of format 1 must not be taken for an empty one.
+    Ok(reader.for_format_1().next_after(None, 0)?.map(|_| 1))
+}
+
+/// Passes every readable record above `applied` of a format 1 log to `on_record`, in order. Torn tails and losses are
+/// told apart as in [`Log::open`], but nothing is written.
+///
+/// # Errors
+/// [`OpenError::Disk`] or [`OpenError::Mixed`].
+pub fn read_format_1<D: Disk + ?Sized>(
+    disk: &mut D,
+    applied: LogPosition,
+    on_record: &mut dyn FnMut(Record),
+) -> Result<Recovered, OpenError> {
+    let segments = list(disk)?;
+    let mut walk = Walk::new(Reader::new(disk, segments).for_format_1(), applied);
+    walk.run(on_record)?;
+    walk.report_behind();
+    Ok(walk.recovered)
+}
+
 fn list<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
     let mut ids = disk.list()?;
     ids.sort_unstable();
