@@ -90,6 +90,12 @@ impl fmt::Display for FrameError {
             Self::BadMagic { theirs } => {
                 write!(f, "not a frame of ours: it begins with \"{}\"", theirs.escape_ascii())
             }
+            Self::Version { theirs: 1 } => write!(
+                f,
+                "the frame has version 1, this build speaks {}: the peer runs release 303aaef, which has no rolling \
+                 upgrade; stop all nodes, then start all of them with the new release",
+                super::format::VERSION
+            ),
             Self::Version { theirs } => {
                 write!(f, "the frame has version {theirs}, this build speaks {}", super::format::VERSION)
             }

@@ -29,6 +29,12 @@ enum DialError {
     Timeout(Duration),
     #[error(transparent)]
     Greeting(#[from] GreetingError),
+    /// Release 303aaef hangs up on a hello of a later frame version without sending its own.
+    #[error(
+        "the peer closed the connection without a hello; if it runs release 303aaef, which has no rolling upgrade, \
+         stop all nodes, then start all of them with the new release"
+    )]
+    HungUp,
     #[error("{who} answered: {error}")]
     Refused { who: Names, error: HelloError },
 }
@@ -110,7 +116,7 @@ fn note<H: PeerHost>(host: &H, error: &DialError) {
             DialError::Refused { .. } => counters.refused += 1,
             DialError::Greeting(GreetingError::Malformed(_)) => counters.malformed += 1,
             DialError::Greeting(GreetingError::Silent) => counters.silent += 1,
-            DialError::Greeting(GreetingError::Io(_)) | DialError::Timeout(_) => {}
+            DialError::Greeting(GreetingError::Io(_)) | DialError::Timeout(_) | DialError::HungUp => {}
         });
     });
 }
@@ -128,7 +134,10 @@ async fn attempt<H: PeerHost>(
     let ours = host.peers(|peers| Hello::new(peers.founding(), peers.me(), peer));
     stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
     let mut buffer = BytesMut::new();
-    let (theirs, who) = read_hello(&mut stream, &mut buffer).await?;
+    let (theirs, who) = read_hello(&mut stream, &mut buffer).await.map_err(|error| match error {
+        GreetingError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => DialError::HungUp,
+        other => other.into(),
+    })?;
     let judged = host.peers(|peers| theirs.accept(peers.founding(), peers.me(), |id| peers.knows(id), Some(peer)));
     judged.map_err(|error| DialError::Refused { who, error })?;
     Ok((stream, buffer))
