@@ -257,6 +257,7 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
     let (process, days) = (std::process::id(), uptime_seconds / 86_400);
     let reachable = members.iter().filter(|member| cluster.is_reachable(member.id)).count();
     let epoch = cluster.metrics.epoch.get();
+    let disk_bytes = cluster.metrics.tree_bytes.get() + cluster.metrics.wal_kept_bytes.get();
     let health = cluster.metrics.health();
     let (away, awaited) = (health.unreachable(), health.awaited.join(", "));
     let state = match (is_ready && health.has_quorum(), health.trouble()) {
@@ -296,7 +297,7 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
                 "# Quorate\r\nnode:{name}\r\ncluster:{cluster}\r\nready:{ready}\r\nmembers:{count}\r\n\
                  members_reachable:{reachable}\r\nmembers_unreachable:{away}\r\nfounding_waits_for:{awaited}\r\n\
                  cluster_state:{state}\r\ndisk_state:{disk}\r\nclock_state:{clock}\r\n{member_lines}epoch:{epoch}\r\n\
-                 keyspaces:{keyspaces}\r\n",
+                 keyspaces:{keyspaces}\r\ndisk_bytes:{disk_bytes}\r\n",
                 keyspaces = view.keyspaces(),
                 disk = health.disk_state(),
                 name = member.name,
