@@ -186,6 +186,12 @@ impl DirectoryLock {
         }
         Ok(Self { _file: file, _directory: itself })
     }
+
+    /// Whether a process holds the lock of a directory. Creates and writes nothing.
+    pub(crate) fn is_held(directory: &Path) -> bool {
+        let file = File::open(directory.join("LOCK"));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    }
 }
 
 /// What went wrong on the disk, in full.
@@ -460,7 +466,7 @@ fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
 }
 
 /// The segment whose file has this name. Other files are none of ours.
-fn segment_of(name: &str) -> Option<SegmentId> {
+pub(crate) fn segment_of(name: &str) -> Option<SegmentId> {
     let mut parts = name.strip_suffix(".wal")?.splitn(3, '-');
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
     let (sequence, salt, bytes) = (number()?, number()?, number()?);
@@ -479,7 +485,7 @@ fn private(options: &mut OpenOptions) {
 fn private(_: &mut OpenOptions) {}
 
 /// Makes a directory that only its owner may enter, and makes its name durable.
-fn make_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }

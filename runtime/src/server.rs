@@ -15,12 +15,16 @@
 mod aside;
 mod join;
 mod lease_settings;
+mod locate;
 mod logging;
+mod preflight;
 mod process;
 mod recover;
 mod reload;
 mod signals;
 
+pub use locate::locate_data_dir;
+pub use preflight::check_data_dir;
 pub use process::run;
 pub use signals::Ended;
 

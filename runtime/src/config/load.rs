@@ -109,6 +109,8 @@ pub struct Config {
     /// What is no error and yet not what somebody meant.
     pub(super) doubts: Vec<String>,
     pub(super) origins: BTreeMap<(String, String), Origin>,
+    /// `node.data_dir` as the file has it, if it was resolved from the file's folder.
+    unanchored_data_dir: Option<String>,
 }
 
 impl Config {
@@ -143,6 +145,32 @@ impl Config {
         self.origins.get(&(section.to_owned(), key.to_owned())).unwrap_or(&Origin::Default)
     }
 
+    /// The same configuration with absolute paths, which mean the same in a file in any folder.
+    #[must_use]
+    pub fn with_absolute_paths(mut self) -> Self {
+        for (_, _, path) in paths(&mut self.sections) {
+            // A path stays relative if the working directory is gone or its name is not UTF-8.
+            if is_relative_path(path)
+                && let Ok(absolute) = std::path::absolute(&*path)
+                && let Some(absolute) = absolute.to_str()
+            {
+                absolute.clone_into(path);
+            }
+        }
+        self
+    }
+
+    /// What `node.data_dir` meant to release 303aaef, if that was a path relative to the working directory and is now
+    /// relative to the file's folder.
+    pub(crate) fn unanchored_data_dir(&self) -> Option<&str> {
+        self.unanchored_data_dir.as_deref().filter(|_| matches!(self.origin("node", "data_dir"), Origin::File(_)))
+    }
+
+    /// Adds a warning to those that [`Config::check`] returns.
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.doubts.push(warning);
+    }
+
     fn take_file(&mut self, name: &str, table: &toml::Table, problems: &mut Vec<String>) {
         for (section, value) in table {
             match (section.as_str(), value) {
@@ -175,19 +203,25 @@ impl Config {
     /// Lets the relative paths of a file begin at its folder.
     fn anchor_paths(&mut self, file: &str) {
         let Some(folder) = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty()) else { return };
-        let Sections { node, auth, cluster, record, .. } = &mut self.sections;
-        for (section, key, path) in [
-            ("node", "data_dir", &mut node.data_dir),
-            ("auth", "password_file", &mut auth.password_file),
-            ("auth", "admin_token_file", &mut auth.admin_token_file),
-            ("cluster", "secret_file", &mut cluster.secret_file),
-            ("record", "node", &mut record.node),
-        ] {
+        for (section, key, path) in paths(&mut self.sections) {
             let is_of_file = self.origins.contains_key(&(section.to_owned(), key.to_owned()));
-            // What is empty or begins with `~` is no path, and is told so as it was written.
-            if is_of_file && !path.is_empty() && !path.starts_with('~') {
-                *path = folder.join(&*path).display().to_string();
+            if !is_of_file || !is_relative_path(path) {
+                continue;
             }
+            let anchored = folder.join(&*path).display().to_string();
+            // Release 303aaef had these two keys, and resolved them from the working directory.
+            match (section, key) {
+                ("node", "data_dir") => self.unanchored_data_dir = Some(path.clone()),
+                ("auth", "password_file") if !Path::new(&anchored).exists() && Path::new(path).is_file() => {
+                    self.doubts.push(format!(
+                        "auth.password_file {anchored} does not exist, so {path} in the working directory is used, as \
+                         in release 303aaef; set auth.password_file to an absolute path"
+                    ));
+                    continue;
+                }
+                _ => {}
+            }
+            *path = anchored;
         }
     }
 
@@ -257,6 +291,23 @@ fn unknown_section(section: &str) -> String {
         Some(near) => format!("[{section}] is no section; did you mean [{near}]?"),
         None => format!("[{section}] is no section"),
     }
+}
+
+/// The settings that are paths, with their sections and keys.
+fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 5] {
+    let Sections { node, auth, cluster, record, .. } = sections;
+    [
+        ("node", "data_dir", &mut node.data_dir),
+        ("auth", "password_file", &mut auth.password_file),
+        ("auth", "admin_token_file", &mut auth.admin_token_file),
+        ("cluster", "secret_file", &mut cluster.secret_file),
+        ("record", "node", &mut record.node),
+    ]
+}
+
+fn is_relative_path(path: &str) -> bool {
+    // What is empty or begins with `~` is no path, and is told so as it was written.
+    !path.is_empty() && !path.starts_with('~') && Path::new(path).is_relative()
 }
 
 fn unknown_key<'a>(section: &str, key: &str, known: impl IntoIterator<Item = &'a str>) -> String {

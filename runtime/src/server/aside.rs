@@ -21,6 +21,11 @@ pub(super) fn order(data_dir: &Path) -> Result<(), DirectoryError> {
     fs::create_dir_all(&ordered).and_then(|()| sync_folder(&ordered)).map_err(failed("create", &ordered))
 }
 
+/// Whether the next start sets the data aside.
+pub(super) fn is_ordered(data_dir: &Path) -> bool {
+    data_dir.join(ORDERED).exists()
+}
+
 /// Sets the data aside if that was ordered; returns where it is.
 pub(super) fn carry_out(data_dir: &Path) -> Result<Option<PathBuf>, DirectoryError> {
     let (ordered, log) = (data_dir.join(ORDERED), data_dir.join("log"));

@@ -95,6 +95,11 @@ fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> Node
     own.or(unused).expect("there are more ids than members")
 }
 
+/// The settings that [`join`] returns without asking a seed, if the data directory has the member list.
+pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
+    remembered(settings).map(|invitation| invited(settings.clone(), invitation))
+}
+
 fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("members")
 }

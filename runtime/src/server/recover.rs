@@ -15,7 +15,8 @@ use tracing::warn;
 use super::{ServeError, aside};
 use crate::config::{EngineSettings, Settings};
 use crate::disk::{Claim, FileDisk};
-use crate::storage::{DiskStore, Engine, MemoryStore, Wake};
+use crate::storage::migration::Migration;
+use crate::storage::{DiskOptions, DiskStore, Engine, MemoryStore, StartError, Wake, marker};
 use crate::trouble::{TroubleKind, Troubles};
 
 /// A node as its disk left it.
@@ -30,6 +31,9 @@ pub(super) struct Recovered {
 /// The node that a data directory makes. Where that has lost acknowledged state and others hold it, the node runs shut
 /// out: it touches nothing and answers for nothing, but it can say so, and be told to begin a new life.
 pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
+    if matches!(settings.engine, EngineSettings::Lsm(_)) {
+        marker::check(settings.data_dir())?;
+    }
     if let Some(aside) = aside::carry_out(settings.data_dir())? {
         warn!(
             ev = "node.rejoin",
@@ -63,6 +67,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
         }
         EngineSettings::Lsm(options) => options,
     };
+    migrate(settings, options)?;
     let log = settings.data_dir().join("log");
     let disk = FileDisk::open_telling(&log, troubles)?;
     let mut claim = Claim::default();
@@ -77,9 +82,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
     let (store, opened) = DiskStore::open(disk, second, &tree, options, &wakeup, claim, troubles)
         .map_err(|source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source })?;
     let Opened { mut facts, recovered, replayed, lost, cut } = opened;
-    if !lost.is_empty() {
-        return Err(ServeError::Lost { what: name_lost(&lost), log });
-    }
+    check_lost(settings.data_dir(), &lost)?;
     if let Some(cut) = cut {
         warn!(ev = "node.start", segment = %cut.segment, "an unfinished write at the end of the log was cut; nothing \
               in it had been acknowledged");
@@ -109,13 +112,41 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
         None if bootstrap && recovered == LogPosition(0) => found(),
         None => blank(),
     };
+    marker::write(settings.data_dir())?;
     // A founding that began anew, if it did, is the configuration's.
     let founding = theirs.filter(|theirs| keeps(settings, theirs)).unwrap_or_else(|| founding.clone());
     Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, founding })
 }
 
+/// Migrates a data directory of format 1. One that the node would refuse is left as it is.
+fn migrate(settings: &Settings, options: &DiskOptions) -> Result<(), ServeError> {
+    let data_dir = settings.data_dir();
+    let failed = |error| store_error(data_dir, error);
+    let Some(migration) = Migration::open(data_dir, options).map_err(failed)? else { return Ok(()) };
+    check_lost(data_dir, migration.lost())?;
+    if let Some(identity) = migration.identity() {
+        check_identity(settings, identity.me, &identity.founding)?;
+    }
+    let mut options = options.clone();
+    options.log.salt = entropy()?;
+    migration.run(&options).map_err(failed)
+}
+
+pub(super) fn store_error(data_dir: &Path, error: StartError) -> ServeError {
+    match error {
+        StartError::Directory(error) => error.into(),
+        source @ (StartError::Tree { .. } | StartError::Store(_) | StartError::Thread(_)) => {
+            ServeError::Store { data_dir: data_dir.to_owned(), source }
+        }
+    }
+}
+
+pub(super) fn check_lost(data_dir: &Path, lost: &[Lost]) -> Result<(), ServeError> {
+    if lost.is_empty() { Ok(()) } else { Err(ServeError::Lost { what: name_lost(lost), log: data_dir.join("log") }) }
+}
+
 /// A node without a log must not begin anew where one with a log has left its data.
-fn refuse_to_forget(data_dir: &Path) -> Result<(), ServeError> {
+pub(super) fn refuse_to_forget(data_dir: &Path) -> Result<(), ServeError> {
     let holds = |name: &str| std::fs::read_dir(data_dir.join(name)).is_ok_and(|mut entries| entries.next().is_some());
     match holds("log") || holds("tree") {
         true => Err(ServeError::OtherEngine { data_dir: data_dir.to_owned() }),
@@ -123,7 +154,7 @@ fn refuse_to_forget(data_dir: &Path) -> Result<(), ServeError> {
     }
 }
 
-fn check_identity(settings: &Settings, theirs: NodeId, founding: &Founding) -> Result<(), ServeError> {
+pub(super) fn check_identity(settings: &Settings, theirs: NodeId, founding: &Founding) -> Result<(), ServeError> {
     let data_dir = || settings.data_dir().to_owned();
     if theirs != settings.me || founding.cluster() != settings.founding.cluster() {
         let cluster = founding.cluster().0;

@@ -40,7 +40,7 @@ pub(super) struct Entry {
     pub(super) rows: Option<(Bytes, Bytes)>,
 }
 
-fn path(tree: &Path) -> PathBuf {
+pub(super) fn path(tree: &Path) -> PathBuf {
     let mut path = tree.as_os_str().to_owned();
     path.push(".tables");
     path.into()

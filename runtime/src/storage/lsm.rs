@@ -50,13 +50,13 @@ pub(super) use moment::Moment;
 use moment::unreadable;
 
 const APPLIED: &[u8] = b"\0applied";
-const FORMAT_ROW: &[u8] = b"\0format";
+pub(super) const FORMAT_ROW: &[u8] = b"\0format";
 const LOST: &[u8] = b"\0lost";
 /// The number of this format. 1 had keys without partitions, and all facts in one row; 2 knew no keyspace in which others may
 /// stand in for homes.
-const FORMAT: u32 = 3;
+pub(super) const FORMAT: u32 = 3;
 /// A row that every tree of format 1 has once it was written to.
-const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
+pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
 /// What a cached record costs beside its name and value, roughly: handles, the entry, its place in the queue.
 const CACHE_OVERHEAD_BYTES: u64 = 160;
 /// A value that is smaller than this part of the block it was read from is copied out, so that the cache does not keep

@@ -99,9 +99,9 @@ impl StartError {
 }
 
 /// The library's file that names the current version of the tree.
-const CURRENT: &str = "current";
+pub(super) const CURRENT: &str = "current";
 /// The library's folder of tables.
-const TABLES: &str = "tables";
+pub(super) const TABLES: &str = "tables";
 
 /// Opens the store in `folder` and on `disk`, mended where it can be.
 pub(super) fn open<D: Disk>(
@@ -168,7 +168,7 @@ fn fault_of(error: StartError) -> Result<Fault, StartError> {
     }
 }
 
-fn start_error(folder: &Path, fault: Fault) -> StartError {
+pub(super) fn start_error(folder: &Path, fault: Fault) -> StartError {
     StartError::Tree { folder: folder.display().to_string(), error: TreeOpenError::Fault(fault) }
 }
 
@@ -238,13 +238,19 @@ fn settle(folder: &Path) -> io::Result<()> {
     if fs::symlink_metadata(folder).is_err() && new.join(CURRENT).exists() && aside(folder).exists() {
         exchange(folder, &new)?;
     }
-    let is_table = |name: &str| name.parse::<u64>().is_ok();
-    let is_ours = |name: &str| {
-        let is_version = name.strip_prefix('v').is_some_and(is_table);
-        [CURRENT, TABLES, "blobs"].contains(&name) || is_version || name.starts_with(".tmp")
-    };
-    set_aside(folder, folder, is_ours)?;
+    set_aside(folder, folder, is_tree_file)?;
     set_aside(folder, &folder.join(TABLES), is_table)
+}
+
+/// Whether the library gives this name to a file in its folder of tables.
+pub(super) fn is_table(name: &str) -> bool {
+    name.parse::<u64>().is_ok()
+}
+
+/// Whether the library gives this name to an entry of a tree's folder.
+pub(super) fn is_tree_file(name: &str) -> bool {
+    let is_version = name.strip_prefix('v').is_some_and(is_table);
+    [CURRENT, TABLES, "blobs"].contains(&name) || is_version || name.starts_with(".tmp")
 }
 
 fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::Result<()> {
@@ -296,7 +302,7 @@ fn has_copies_elsewhere(ledger: &Ledger) -> bool {
 }
 
 /// The library writes a checksum of the list of tables and never looks at it; a wrong list is a wrong tree.
-fn check_manifest(folder: &Path) -> Result<(), Fault> {
+pub(super) fn check_manifest(folder: &Path) -> Result<(), Fault> {
     let named = match fs::read(folder.join(CURRENT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // Tables without a list of them: the library would begin anew over them.

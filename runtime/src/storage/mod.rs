@@ -15,6 +15,11 @@
 //! | `ledger`     | a second copy of the node's own rows, and how far the tree had come      |
 //! | `fault`      | what the library's errors and panics mean                                |
 //! | `space`      | how much room there is, and what is kept for the time when there is none |
+//! | `marker`     | the file that names the formats of a data directory                      |
+//! | `format_1`   | the records, facts and files of release 303aaef                          |
+//! | `migration`  | rewriting format 1 in the current formats, safely across crashes         |
+//! | `inspect`    | what a data directory holds, found out without changing it               |
+//! | `read_only`  | views of a log and a tree that never write to them                       |
 //! | `memory`     | a map without a log, for comparison                                      |
 //! | `worker`     | a thread that does one blocking thing at a time                          |
 //!
@@ -25,12 +30,17 @@ mod backlog;
 mod catalogue;
 mod disk_store;
 mod fault;
+mod format_1;
+pub(crate) mod inspect;
 mod keeper;
 mod ledger;
 mod loss;
 mod lsm;
+pub(crate) mod marker;
 mod memory;
 mod mend;
+pub(crate) mod migration;
+mod read_only;
 mod salvage;
 mod space;
 mod tender;

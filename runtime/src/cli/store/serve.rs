@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Context;
 use clap::Args;
 use quorate_runtime::config::{Config, Problems};
-use quorate_runtime::server::{Ended as Signal, Stopped, run};
+use quorate_runtime::server::{Ended as Signal, ServeError, Stopped, check_data_dir, locate_data_dir, run};
 
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
@@ -25,7 +25,7 @@ pub(crate) struct Serve {
     /// Join the cluster of which these are members, by their peer addresses: a short form of --set cluster.seeds=…
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
-    /// Say what is wrong with the configuration, and start nothing
+    /// Say what is wrong with the configuration or the data directory, and start nothing
     #[arg(long, conflicts_with = "print_config")]
     check_config: bool,
     /// Print every value and where it comes from, and start nothing
@@ -51,9 +51,11 @@ impl Serve {
             console.print(&stdout, &Config::example())?;
             return Ok(Exit::Ok);
         }
-        let config = self.load().map_err(|problems| wrong(&problems))?;
+        let mut config = self.load().map_err(|problems| wrong(&problems))?;
+        let configured = config.sections.node.data_dir.clone();
+        locate_data_dir(&mut config).map_err(|problems| wrong(&problems))?;
         if self.print_config {
-            console.print(&stdout, &config.print())?;
+            console.print(&stdout, &config.with_absolute_paths().print())?;
             return Ok(Exit::Ok);
         }
         let settings = config.check().map_err(|problems| wrong(&problems))?;
@@ -61,18 +63,26 @@ impl Serve {
             for warning in &settings.warnings {
                 console.complain("warning", warning);
             }
+            for warning in check_data_dir(&settings).map_err(failure)? {
+                console.complain("warning", warning);
+            }
             console.note("the configuration is fit to run");
             return Ok(Exit::Ok);
         }
-        let again = self.clone();
-        match run(settings, move || again.load()?.check()) {
+        let (again, located) = (self.clone(), config.sections.node.data_dir);
+        let reload = move || {
+            let mut config = again.load()?;
+            // The location is chosen once, so that an unchanged key is not reported as a change.
+            if config.sections.node.data_dir == configured {
+                config.sections.node.data_dir.clone_from(&located);
+            }
+            config.check()
+        };
+        match run(settings, reload) {
             Ok(Stopped::Asked(Signal::Interrupted)) => Ok(Exit::Interrupted),
             Ok(Stopped::Asked(Signal::Terminated)) => Ok(Exit::Terminated),
             Ok(Stopped::ToRejoin) => start_again().context("cannot start again; do that by hand").or_exit(Exit::Io),
-            Err(error) => {
-                let exit = if error.exit_code() == Exit::Usage.code() { Exit::Usage } else { Exit::Io };
-                Err(Failure { exit, error: error.into() })
-            }
+            Err(error) => Err(failure(error)),
         }
     }
 
@@ -120,6 +130,11 @@ fn end_with(parent: u32) -> std::io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     let _ = parent;
     Ok(())
+}
+
+fn failure(error: ServeError) -> Failure {
+    let exit = if error.exit_code() == Exit::Usage.code() { Exit::Usage } else { Exit::Io };
+    Failure { exit, error: error.into() }
 }
 
 /// All problems at once, one line each.
