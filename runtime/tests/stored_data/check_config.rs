@@ -1,0 +1,77 @@
+//! `serve --check-config` reports what a start would do with the data directory, and changes nothing in it.
+
+use std::fs;
+
+use crate::fixture::{Fixture, corrupt};
+
+#[track_caller]
+fn check(fixture: &Fixture, name: &str, arguments: &str, code: i32, text: &str) {
+    let data_dir = format!("{name}.data");
+    let before = fixture.checksums(&data_dir);
+    fixture.run(&format!("serve --config {name}.toml --check-config {arguments}")).expect(code, text);
+    assert_eq!(fixture.checksums(&data_dir), before);
+}
+
+#[test]
+fn pending_migration_is_reported() {
+    let fixture = Fixture::unpack("303aaef", "single");
+    // The LSM library deletes such a table when it opens the tree.
+    fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
+    check(&fixture, "n1", "", 0, "has format 1 (release 303aaef), and the next start migrates it");
+}
+
+#[test]
+fn sound_directories_give_no_warning() {
+    let fixture = Fixture::unpack("c59d46f", "cluster");
+    fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
+    let before = fixture.checksums("n1.data");
+    for arguments in ["n1.toml", "n4.toml", "n1.toml --set node.data_dir=missing"] {
+        let output = fixture.run(&format!("serve --check-config --config {arguments}"));
+        assert_eq!((output.code, output.stderr.as_str()), (0, "the configuration is fit to run\n"));
+    }
+    assert_eq!(fixture.checksums("n1.data"), before);
+    assert!(!fixture.path("missing").exists());
+}
+
+#[test]
+fn mismatch_with_the_configuration_is_reported() {
+    for commit in ["303aaef", "c59d46f"] {
+        let fixture = Fixture::unpack(commit, "cluster");
+        check(&fixture, "n1", "--set node.id=n2", 2, "belongs to n1 of cluster");
+        check(&fixture, "n1", "--set cluster.partitions=32", 2, "differ from those");
+        check(&fixture, "n1", "--set storage.engine=memory", 2, "engine \"memory\"");
+        check(&fixture, "n4", "--set cluster.name=other", 2, "belongs to n4 of cluster");
+    }
+}
+
+#[test]
+fn lost_log_is_reported() {
+    let fixture = Fixture::unpack("303aaef", "refused-by-c59d46f");
+    corrupt(&fixture.segments("n1")[0], 0);
+    check(&fixture, "n1", "", 74, "acknowledged state is lost");
+
+    let fixture = Fixture::unpack("c59d46f", "single");
+    fixture.segments("n1").iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    check(&fixture, "n1", "", 74, "has lost its newest segment");
+}
+
+#[test]
+fn damaged_tree_is_a_warning_only_if_a_start_can_repair_it() {
+    let fixture = Fixture::unpack("c59d46f", "single");
+    corrupt(&fixture.path("n1.data/tree/current"), 10);
+    check(&fixture, "n1", "", 0, "is damaged");
+
+    corrupt(&fixture.segments("n1")[0], 0);
+    fs::remove_file(fixture.path("n1.data/tree.ledger")).unwrap();
+    check(&fixture, "n1", "", 74, "the checksum does not fit");
+    fixture.run("serve --config n1.toml").expect(74, "the checksum does not fit");
+}
+
+#[test]
+fn running_node_is_a_warning_and_is_not_disturbed() {
+    let fixture = Fixture::unpack("c59d46f", "single");
+    let mut node = fixture.start("n1");
+    node.wait_for_log("\"serving\"");
+    fixture.run("serve --config n1.toml --check-config").expect(0, "is in use by a running node");
+    fixture.verify(&mut node);
+}

@@ -1,0 +1,73 @@
+//! Frames of released binaries: those of c59d46f are still read and written, and 303aaef is refused with advice.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use bytes::{Bytes, BytesMut};
+use quorate_core::id::{ClusterId, NodeId};
+use quorate_core::wire::{self, Hello};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::expected::from_hex;
+use crate::fixture::{Fixture, stored};
+
+const ADVICE: &str = "303aaef, which has no rolling upgrade";
+
+fn hello_of(commit: &str) -> Vec<u8> {
+    from_hex(&fs::read_to_string(stored(commit).join("hello.hex")).unwrap())
+}
+
+/// `frames.txt` is `core/tests/wire/golden.txt` as c59d46f had it.
+#[test]
+fn every_message_of_c59d46f_is_decoded_and_encoded_to_the_same_bytes() {
+    const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
+    let frames = fs::read_to_string(stored("c59d46f").join("frames.txt")).unwrap();
+    assert_eq!(xxh3_64(frames.as_bytes()), 0x176f_3c3d_abd5_22f7, "released frames must never be regenerated");
+    for (kind, hex) in frames.lines().map(|line| line.split_once(' ').unwrap()) {
+        let frame = Bytes::from(from_hex(hex));
+        let message = wire::decode_whole(CLUSTER, frame.clone()).unwrap_or_else(|error| panic!("{kind}: {error}"));
+        assert_eq!(message.body.kind().name(), kind);
+        assert_eq!(wire::encode(CLUSTER, 0, &message).into_bytes(), frame, "{kind}");
+    }
+}
+
+/// The core's test ties each line of `golden.txt` to a message, so this keeps the meaning of the released bytes too.
+#[test]
+fn golden_frames_still_include_those_of_c59d46f() {
+    let golden = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/wire/golden.txt")).unwrap();
+    for line in fs::read_to_string(stored("c59d46f").join("frames.txt")).unwrap().lines() {
+        assert!(golden.lines().any(|other| other == line), "add new examples, but keep this released one: {line}");
+    }
+}
+
+#[test]
+fn hello_of_c59d46f_is_decoded() {
+    let (hello, names) = Hello::take_with_names(&mut BytesMut::from(&hello_of("c59d46f")[..])).unwrap().unwrap();
+    assert_eq!((hello.cluster, hello.from, hello.to), (ClusterId(xxh3_64(b"fixture")), NodeId(1), NodeId(2)));
+    assert_eq!((names.cluster.as_str(), names.node.as_str()), ("fixture", "n1"));
+}
+
+#[test]
+fn call_from_303aaef_is_refused_with_the_advice_to_stop_all_nodes() {
+    let fixture = Fixture::unpack("303aaef", "cluster");
+    let mut node = fixture.start("n2");
+    node.wait_for_log("\"serving\"");
+    let mut stream = TcpStream::connect(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    stream.write_all(&hello_of("303aaef")).unwrap();
+    node.wait_for_log(&format!("the peer runs release {ADVICE}; stop all nodes"));
+}
+
+/// The node with the lowest id is never called, so it never receives an old frame.
+#[test]
+fn call_to_303aaef_fails_with_the_advice_to_stop_all_nodes() {
+    let fixture = Fixture::unpack("303aaef", "cluster");
+    let listener = TcpListener::bind(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    let mut node = fixture.start("n1");
+    node.wait_for_log("\"serving\"");
+    // That release reads the hello and hangs up.
+    let (mut stream, _) = listener.accept().unwrap();
+    assert!(stream.read(&mut [0; 512]).unwrap() > 0);
+    drop(stream);
+    node.wait_for_log(&format!("if it runs release {ADVICE}, stop all nodes"));
+}

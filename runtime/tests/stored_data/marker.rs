@@ -1,0 +1,31 @@
+//! A directory of an unknown format is refused before anything is written to it.
+
+use std::fs;
+
+use crate::fixture::Fixture;
+
+/// A rollback to c59d46f works only while these numbers stay.
+#[test]
+fn marker_names_the_formats_of_c59d46f() {
+    let fixture = Fixture::unpack("c59d46f", "single");
+    fixture.start("n1").wait_for_log("\"serving\"");
+    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3\n");
+}
+
+#[test]
+fn unknown_marker_is_refused_before_any_write() {
+    for (commit, marker) in [("c59d46f", "log 2, tree 4\n"), ("c59d46f", "log 2, tree 3\nmore\n"), ("303aaef", "")] {
+        let fixture = Fixture::unpack(commit, "single");
+        fs::write(fixture.path("n1.data/FORMAT"), marker).unwrap();
+        // A start would act on each of these.
+        fs::create_dir(fixture.path("n1.data/aside-next")).unwrap();
+        fs::write(fixture.path("n1.data/log/segment.new"), "").unwrap();
+        fs::write(fixture.path("n1.data/tree/unknown"), "").unwrap();
+        let before = fixture.checksums("n1.data");
+        for arguments in ["", "--check-config"] {
+            let output = fixture.run(&format!("serve --config n1.toml {arguments}"));
+            output.expect(74, "this release reads \"log 2, tree 3\"; nothing was changed");
+        }
+        assert_eq!(fixture.checksums("n1.data"), before);
+    }
+}

@@ -1,0 +1,100 @@
+//! Every key that a release stored can be read, at the first start and after restarts.
+
+use std::fs;
+
+use crate::client::poll;
+use crate::fixture::{Fixture, stored};
+use crate::node::Node;
+
+const FOUR: [&str; 4] = ["n1", "n2", "n3", "n4"];
+
+/// Verifies the keys through every node, writes a key with each prefix, restarts, and verifies both again. The first
+/// node stops in order and the others are killed.
+fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&str]) {
+    let new_keys: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix}new").into_bytes()).collect();
+    nodes.iter_mut().for_each(|node| fixture.verify(node));
+    for key in &new_keys {
+        nodes[0].call(&[b"SET", key, b"written by this build"]);
+    }
+    let names = &FOUR[..nodes.len()];
+    nodes.remove(0).terminate();
+    drop(nodes);
+    let mut nodes: Vec<_> = names.iter().map(|name| fixture.start(name)).collect();
+    for node in &mut nodes {
+        fixture.verify(node);
+        for key in &new_keys {
+            assert_eq!(node.call(&[b"GET", key]).text(), "written by this build");
+        }
+        assert!(!node.log().contains("disk.migrate") && !node.log().contains("disk.corrupt"), "{}", node.log());
+    }
+}
+
+fn verify_single(commit: &str, scenario: &str) {
+    let fixture = Fixture::unpack(commit, scenario);
+    let mut node = fixture.start("n1");
+    let keys = fixture.expected.held_by("n1");
+    assert_eq!(node.own_keys(), keys);
+    assert_eq!(node.call(&[b"DBSIZE"]).text(), keys.len().to_string());
+    verify_across_restart(&fixture, vec![node], &[""]);
+}
+
+#[test]
+fn single_node_of_303aaef_keeps_every_key() {
+    verify_single("303aaef", "single");
+}
+
+#[test]
+fn single_node_of_303aaef_keeps_every_key_after_c59d46f_refused_it() {
+    verify_single("303aaef", "refused-by-c59d46f");
+}
+
+#[test]
+fn single_node_of_c59d46f_keeps_every_key() {
+    verify_single("c59d46f", "single");
+}
+
+/// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
+#[test]
+fn cluster_of_303aaef_keeps_every_key() {
+    let fixture = Fixture::unpack("303aaef", "cluster");
+    verify_across_restart(&fixture, FOUR.map(|name| fixture.start(name)).into(), &["", "lin:", "two:", "one:"]);
+}
+
+#[test]
+fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
+    let fixture = Fixture::unpack("c59d46f", "cluster");
+    let mut nodes = Vec::from(["n1", "n2", "n4"].map(|name| fixture.start(name)));
+    // Quorum reads would hide what only one node has lost.
+    for (node, name) in nodes.iter_mut().zip(["n1", "n2", "n4"]) {
+        let held = fixture.expected.held_by(name);
+        poll(|| if node.own_keys().is_superset(&held) { Ok(()) } else { Err(format!("{name} has lost keys")) });
+    }
+    // Anti-entropy is off and nothing has been read, so only the stored hints can deliver these.
+    let (mut late, hinted) = (fixture.start("n3"), fixture.expected.hinted_for("n3"));
+    poll(|| if late.own_keys().is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
+    nodes.insert(2, late);
+    verify_across_restart(&fixture, nodes, &["", "lin:", "sib:", "cas:", "sloppy:"]);
+}
+
+#[test]
+fn example_configuration_of_each_release_is_accepted() {
+    // The example of 303aaef names no members, so that release needs `rf = 1` for it too.
+    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3)] {
+        let fixture = Fixture::unpack(commit, "single");
+        fs::copy(stored(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
+        let settings = format!("--set node.id=n1 --set cluster.rf={rf}");
+        fixture.run(&format!("serve --config example.toml {settings} --check-config")).expect(0, "fit to run");
+    }
+}
+
+#[test]
+fn info_reports_disk_bytes_as_in_303aaef() {
+    let fixture = Fixture::unpack("303aaef", "single");
+    let mut node = fixture.start("n1");
+    // It is refreshed once a second.
+    poll(|| {
+        let info = node.call(&[b"INFO", b"quorate"]);
+        let bytes = info.text().lines().find_map(|line| line.strip_prefix("disk_bytes:")).expect("the field exists");
+        if bytes.parse::<u64>().unwrap() > 0 { Ok(()) } else { Err("disk_bytes is 0".to_owned()) }
+    });
+}
