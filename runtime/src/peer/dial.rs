@@ -135,7 +135,11 @@ async fn attempt<H: PeerHost>(
     stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
     let mut buffer = BytesMut::new();
     let (theirs, who) = read_hello(&mut stream, &mut buffer).await.map_err(|error| match error {
-        GreetingError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => DialError::HungUp,
+        GreetingError::Io(error)
+            if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
+        {
+            DialError::HungUp
+        }
         other => other.into(),
     })?;
     let judged = host.peers(|peers| theirs.accept(peers.founding(), peers.me(), |id| peers.knows(id), Some(peer)));

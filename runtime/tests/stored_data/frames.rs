@@ -9,6 +9,7 @@ use quorate_core::id::{ClusterId, NodeId};
 use quorate_core::wire::{self, Hello};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::client::poll;
 use crate::expected::from_hex;
 use crate::fixture::{Fixture, stored};
 
@@ -62,12 +63,14 @@ fn call_from_303aaef_is_refused_with_the_advice_to_stop_all_nodes() {
 #[test]
 fn call_to_303aaef_fails_with_the_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
-    let listener = TcpListener::bind(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    let listeners = ["n2", "n3"].map(|name| TcpListener::bind(("127.0.0.1", fixture.port(name, "peer"))).unwrap());
     let mut node = fixture.start("n1");
     node.wait_for_log("\"serving\"");
-    // That release reads the hello and hangs up.
-    let (mut stream, _) = listener.accept().unwrap();
-    assert!(stream.read(&mut [0; 512]).unwrap() > 0);
-    drop(stream);
-    node.wait_for_log(&format!("if it runs release {ADVICE}, stop all nodes"));
+    // That release reads the start of the hello and hangs up. The connection is reset if bytes are left unread.
+    for ((listener, bytes), peer) in listeners.iter().zip([5, 512]).zip(["n2", "n3"]) {
+        assert!(listener.accept().unwrap().0.read(&mut vec![0; bytes]).unwrap() > 0);
+        let advice = format!("if it runs release {ADVICE}, stop all nodes");
+        let is_advice = |line: &str| line.contains(&advice) && line.contains(&format!("\"peer\":\"{peer}\""));
+        poll(|| if node.log().lines().any(is_advice) { Ok(()) } else { Err(node.log()) });
+    }
 }
