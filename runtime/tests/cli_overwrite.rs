@@ -223,3 +223,18 @@ fn store_commands_protect_secrets_and_histories() {
     symlink("n1.toml", folder.path("n2.toml")).unwrap();
     folder.assert_refused("config new --members 127.0.0.1,127.0.0.2 --force");
 }
+
+#[cfg(feature = "store")]
+#[test]
+fn node_recording_does_not_replace_the_configuration_or_a_secret() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let folder = Folder::new();
+    folder.write("n.toml", "[auth]\npassword_file = \"password\"\n");
+    folder.write("password", "a password that is long enough\n");
+    fs::set_permissions(folder.path("password"), fs::Permissions::from_mode(0o600)).unwrap();
+    for input in ["n.toml", "password"] {
+        folder.assert_refused(&format!("serve --config n.toml --check-config --set record.node={input}"));
+    }
+    folder.assert_exit("serve --config n.toml --check-config --set record.node=n.node.jsonl", 0);
+}

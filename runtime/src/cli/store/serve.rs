@@ -6,11 +6,12 @@ use std::process::Command;
 
 use anyhow::Context;
 use clap::Args;
-use quorate_runtime::config::{Config, Problems};
+use quorate_runtime::config::{Config, Problems, Sections};
 use quorate_runtime::server::{Ended as Signal, ServeError, Stopped, check_data_dir, locate_data_dir, run};
 
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::Files;
 use crate::cli::itself;
 
 /// Run one node of the store
@@ -59,6 +60,12 @@ impl Serve {
             return Ok(Exit::Ok);
         }
         let settings = config.check().map_err(|problems| wrong(&problems))?;
+        let Sections { auth, cluster, record, .. } = &settings.sections;
+        Files::default()
+            .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
+            .reads([&auth.password_file, &auth.admin_token_file, &cluster.secret_file])
+            .writes("record.node", [&record.node])
+            .check()?;
         if self.check_config {
             for warning in &settings.warnings {
                 console.complain("warning", warning);
