@@ -161,6 +161,7 @@ fn released_node_recordings_replay_or_name_the_build_that_they_need() {
         let release = Release::unpack(commit);
         let steps = release.text(name).lines().count() - 1;
         let line = format!("replay {name}");
+        assert!(commit == "303aaef" || NodeTrace::read(&release.text(name)).is_ok(), "{commit}/{name} must load");
         let (said, expected) = match NodeTrace::read(&release.text(name)).map(|trace| trace.replay()) {
             Ok(Ok(_)) => (release.run(&line, &[0]).0, format!("OK  {steps} steps")),
             Ok(Err(divergence)) => (release.run(&line, &[5]).0, format!("step {} of {steps}", divergence.step)),
