@@ -33,8 +33,12 @@ fn verify_single(commit: &str, scenario: &str) {
     let fixture = Fixture::unpack(commit, scenario);
     let mut node = fixture.start("n1");
     let keys = fixture.expected.held_by("n1");
-    assert_eq!(node.own_keys(), keys);
-    assert_eq!(node.call(&[b"DBSIZE"]).text(), keys.len().to_string());
+    // A chain lists its latest writes only once it has applied them again after the start.
+    poll(|| {
+        let (listed, count) = (node.own_keys(), node.call(&[b"DBSIZE"]));
+        let is_complete = listed == keys && count.text() == keys.len().to_string();
+        if is_complete { Ok(()) } else { Err(format!("{} keys are listed, {} counted", listed.len(), count.text())) }
+    });
     verify_across_restart(&fixture, vec![node], &[""]);
 }
 
