@@ -5,6 +5,7 @@
 //! move meanwhile, so a change of the epoch fails it too.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use anyhow::anyhow;
 use clap::Args;
@@ -83,7 +84,7 @@ impl Keys {
         };
         let mut scans: Vec<Scan> = members.iter().map(scan).collect();
         // The scans advance through the partitions together, so a key is remembered only until all have passed its own.
-        let (mut seen, mut passed) = (HashMap::new(), 0);
+        let (mut seen, mut passed) = (HashMap::<Vec<u8>, u64>::new(), 0);
         while let Some((cursor, at)) = scans.iter().enumerate().filter_map(|(at, scan)| Some((scan.cursor?, at))).min()
         {
             if partition(cursor) > passed {
@@ -94,9 +95,9 @@ impl Keys {
                 Ok(keys) => {
                     let last_partition = scans[at].cursor.map_or(u64::MAX, partition);
                     for key in keys {
-                        if !seen.contains_key(&key) {
-                            emit(&key)?;
-                            seen.insert(key, last_partition);
+                        if let Entry::Vacant(unseen) = seen.entry(key) {
+                            emit(unseen.key())?;
+                            unseen.insert(last_partition);
                         }
                     }
                 }
