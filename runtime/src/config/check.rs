@@ -421,7 +421,9 @@ fn founding_problem(error: &ConfigError) -> Option<String> {
 /// Names and paths that look right and are not.
 fn check_names(sections: &Sections, problems: &mut Vec<String>) {
     let name = &sections.cluster.name;
-    if name.len() > NAME_BYTES_MAX || name.trim() != name || name.chars().any(char::is_control) {
+    // Release 303aaef accepted any name, and an existing cluster cannot change it: its id is a hash of the name.
+    let is_new = !Path::new(&sections.node.data_dir).join("log").is_dir();
+    if is_new && (name.len() > NAME_BYTES_MAX || name.trim() != name || name.chars().any(char::is_control)) {
         problems.push(format!(
             "cluster.name is {name:?}; it takes at most {NAME_BYTES_MAX} bytes, no control characters, no space at its ends"
         ));

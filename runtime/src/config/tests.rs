@@ -323,3 +323,12 @@ fn open_ports_without_passwords_are_warned_of() {
     let checked = checked("[listen]\npeer = \"0.0.0.0:7400\"\nadmin = \"0.0.0.0:7401\"").unwrap();
     assert_eq!(checked.warnings.len(), 2);
 }
+
+#[test]
+fn existing_cluster_keeps_a_name_that_a_new_one_may_not_have() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = format!("[node]\ndata_dir = {:?}\n[cluster]\nname = \"{} \"", folder.path(), "x".repeat(70));
+    assert!(load(&text).unwrap().check().is_err());
+    std::fs::create_dir(folder.path().join("log")).unwrap();
+    assert!(load(&text).unwrap().check().is_ok());
+}
