@@ -10,7 +10,9 @@ fn ids(machines: &Machines) -> Vec<u64> {
 }
 
 fn add(machines: &Machines, name: &str) {
-    machines.wait_for_status("the node asks", |_, said| said.contains(&format!("quorate cluster add {name}")));
+    // Nodes that were offered the same id by different seeds are each seen by some members only.
+    let asks = |at| machines.ask(at, "/v1/members").contains(&format!("\"{name}\""));
+    until("the node asks", || (0..3).any(asks));
     let arguments = ["cluster", "add", name, "--within", "60s", "--admin", &machines.admins[0]];
     let (code, said) = quorate(machines.folder.path(), &arguments);
     assert_eq!(code, 0, "{said}");

@@ -332,8 +332,18 @@ mod tests {
         let member = |name: &str, state: &str, votes: bool| json!({ "name": name, "state": state, "votes": votes });
         let all = |second: &str| [member("n1", "up", true), member("n2", second, true), member("n3", "down", true)];
         assert_eq!(undecided(&all("up")), None);
-        let said = undecided(&all("blank")).unwrap();
-        assert!(said.contains("(n2, n3)") && said.ends_with("quorate cluster recover n1"), "{said}");
+        let advice = |first: Value| {
+            let mut members = all("blank");
+            members[0]["node"] = first;
+            undecided(&members)
+        };
+        for state in ["ready", "starting"] {
+            let said = advice(json!({ "state": state })).unwrap();
+            assert!(said.contains("(n2, n3)") && said.ends_with("quorate cluster recover n1"), "{said}");
+        }
+        // Recovery would refuse a node that does not answer, or that is still bootstrapping.
+        assert!(advice(Value::Null).unwrap().ends_with("quorate cluster recover NAME"));
+        assert_eq!(advice(json!({ "state": "starting", "bootstrapping": true })), None);
         assert_eq!(undecided(&[member("n1", "up", true), member("n2", "down", false)]), None);
     }
 
