@@ -1,6 +1,6 @@
 //! Two of three members have lost their disks, and an operator lets the third go on with what it has.
 
-use crate::story::{Cluster, get, put, value};
+use crate::story::{Cluster, get, key, put, value};
 use proptest::prelude::*;
 use quorate_core::cluster::{Change, ClusterState};
 use quorate_core::config::Member;
@@ -165,6 +165,31 @@ fn second_restarted_survivor_returns_once_the_lost_members_are_admitted() {
     cluster.run_for(Duration::from_secs(10));
     assert_eq!([1, 2, 3, 4, 5].map(|id| node(&cluster, id).standing()), [Standing::Member; 5]);
     assert_eq!(state(&cluster).voters().len(), 5);
+}
+
+#[test]
+fn replica_cannot_be_listed_until_it_is_rebuilt() {
+    let mut cluster = written();
+    let can_list = |cluster: &Cluster, name: &str| {
+        let key = key(name);
+        let place = state(cluster).place(&key).unwrap();
+        node(cluster, 3).unapplied_keys(place.group, place.partition).is_some()
+    };
+    assert_eq!(KEYS.map(|name| can_list(&cluster, name)), [true; 3]);
+    cluster.crash(3);
+    cluster.come_back_blank(3, 780);
+    cluster.run_for(SECOND);
+    assert_eq!(KEYS.map(|name| can_list(&cluster, name)), [false; 3], "it is not admitted yet");
+    // A chain replica is rebuilt with `Rows` messages, the others with `Bring`.
+    cluster.lost_kind = Some("Rows");
+    cluster.cannot_be_brought = Some(key("plain"));
+    admit(&mut cluster, 3);
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(node(&cluster, 3).standing(), Standing::Member);
+    assert_eq!(["plain", "cas/x"].map(|name| can_list(&cluster, name)), [false; 2]);
+    (cluster.lost_kind, cluster.cannot_be_brought) = (None, None);
+    cluster.run_for(Duration::from_secs(60));
+    assert_eq!(KEYS.map(|name| can_list(&cluster, name)), [true; 3]);
 }
 
 proptest! {
