@@ -377,7 +377,11 @@ impl Node {
         let (shared, place) = (&named.shared, (group, partition));
         let is_in_sync = self.standing() == Standing::Member
             && shared.cluster.could_name(group, partition)
-            && shared.cluster.replicas(group, partition).old_homes().any(|home| home.node == shared.me && home.counted)
+            && shared
+                .cluster
+                .replicas(group, partition)
+                .old_homes()
+                .any(|replica| replica.node == shared.me && replica.counted)
             && !shared.lost.contains_key(&place);
         match is_in_sync {
             true if shared.cluster.is_chain(group) => named.protocols.chain.unapplied_keys(place),

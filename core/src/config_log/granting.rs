@@ -73,7 +73,7 @@ impl ConfigLog {
         }
     }
 
-    /// From now on some leader may rely on this node to grant leases, or may have done so until now.
+    /// Assumes that a lease granted with this node's support may be valid for a full lease horizon from now.
     pub(super) fn expect_leases(cx: &mut Context<'_>) {
         cx.lease_guard.extend(cx.instant() + cx.shared.config.lease_horizon());
     }

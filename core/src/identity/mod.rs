@@ -170,7 +170,7 @@ impl Identity {
         IdentityRecord { me: cx.shared.me, incarnation, founding: cx.shared.cluster.founding().clone(), stage }
     }
 
-    /// Something we made durable is, or could not be. Returns this node as a voter once [`Self::force_return`] is complete.
+    /// Handles the outcome of a write. Returns this node as a voter once [`Self::force_return`] is complete.
     pub(crate) fn on_stored(
         &mut self,
         cx: &mut Context<'_>,

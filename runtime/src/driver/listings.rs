@@ -176,7 +176,7 @@ impl Driver {
         };
         let is_reachable = |replica: &NodeId| *replica == me || self.cluster.is_reachable(*replica);
         let next = cluster.places().enumerate().skip(listing.place as usize).find(|&(_, (group, partition))| {
-            let mut replicas = cluster.replicas(group, partition).old_homes().map(|home| home.node);
+            let mut replicas = cluster.replicas(group, partition).old_homes().map(|replica| replica.node);
             match listing.wanted.own {
                 // No node would list a partition without a reachable replica, so every node reports it.
                 true => replicas.find(is_reachable).is_none_or(|owner| owner == me),

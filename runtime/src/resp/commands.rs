@@ -222,7 +222,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(overview::overview),
         NO_KEY,
         "quorate",
-        "Tells how the cluster fares, as this node sees it: verdict, summary, epoch, leader, partitions, members and the smallest write quorum.",
+        "Reports cluster health as this node sees it: verdict, summary, epoch, leader, partitions, members and the smallest write quorum.",
     ),
     row(
         "q.epoch",

@@ -1,11 +1,12 @@
-//! Coming to a cluster with one address of it.
+//! Joining a cluster through a seed address.
 //!
-//! A node whose configuration names no members asks one who knows them: who founded the cluster, who is in it now, and which
-//! number is free. It may be one of them already, under its name; else it asks to be let in, as one does whose disk is empty
-//! ([`quorate_core::Node::blank`]).
+//! A node whose configuration names no members asks a seed for the bootstrap record, the member list and a free id. If a
+//! member has its name, it takes that member's id. On an empty disk it then asks to be admitted
+//! ([`quorate_core::Node::blank`]). A free id is not reserved, so the node asks the seeds again until it is admitted, and
+//! restarts if another node got its id.
 //!
-//! A free id is not reserved, so a node asks again until it is admitted, and restarts if another node got its id. A member keeps that list in its data directory, up to date, and starts from it whatever has become of its seeds:
-//! its log tells it who came and went, but not where the founders are.
+//! A member keeps the member list in its data directory and starts from it without a seed: its log records who joined and
+//! left, but not the addresses of the initial members.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -79,7 +79,7 @@ fn check_owner(settings: &Settings, identity: &IdentityRecord) -> Result<(), Ser
     }
     match join::without_seeds(settings) {
         Some(settings) => check(&settings),
-        // Only a seed could tell this node's id and the founding record.
+        // Only a seed could tell this node's id and the bootstrap record.
         None if identity.founding.cluster() == settings.founding.cluster() => Ok(()),
         None => check(settings),
     }

@@ -14,8 +14,8 @@ fn add(machines: &Machines, name: &str) {
     let asks = |at| machines.ask(at, "/v1/members").contains(&format!("\"{name}\""));
     until("the node asks", || (0..3).any(asks));
     let arguments = ["cluster", "add", name, "--within", "60s", "--admin", &machines.admins[0]];
-    let (code, said) = quorate(machines.folder.path(), &arguments);
-    assert_eq!(code, 0, "{said}");
+    let (code, output) = quorate(machines.folder.path(), &arguments);
+    assert_eq!(code, 0, "{output}");
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn node_that_was_stopped_while_another_took_its_id_joins_with_a_new_one() {
     let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
     let seed = machines.peer_address(0);
     let late = machines.join("late", &seed);
-    machines.wait_for_status("it asks", |_, said| said.contains("quorate cluster add late"));
+    machines.wait_for_status("it asks", |_, output| output.contains("quorate cluster add late"));
     machines.kill(late);
     machines.join("early", &seed);
     add(&machines, "early");

@@ -18,13 +18,13 @@ fn fill(machines: &Machines, tag: &str) -> BTreeSet<String> {
 
 /// The keys that `quorate keys` prints, each once; `None` if it reports that some may be missing.
 fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
-    let (code, said) = quorate(machines.folder.path(), &["keys", "--addr", &machines.clients[0]]);
+    let (code, output) = quorate(machines.folder.path(), &["keys", "--addr", &machines.clients[0]]);
     if code != 0 {
-        assert!(code == 75 && said.contains("may be incomplete"), "{code}: {said}");
+        assert!(code == 75 && output.contains("may be incomplete"), "{code}: {output}");
         return None;
     }
-    let keys: BTreeSet<String> = said.lines().map(str::to_owned).collect();
-    assert_eq!(keys.len(), said.lines().count(), "no key is printed twice");
+    let keys: BTreeSet<String> = output.lines().map(str::to_owned).collect();
+    assert_eq!(keys.len(), output.lines().count(), "no key is printed twice");
     Some(keys)
 }
 
@@ -50,11 +50,11 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
         for (at, name) in ["n1", "n2", "n3"].into_iter().enumerate() {
             machines.serve_with(at, name, &[]);
         }
-        machines.wait_for_status("it advises recovery", |_, said| said.contains("quorate cluster recover n1"));
-        let (code, said) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
-        assert!(code == 2 && said.contains("runs on its own data"), "{said}");
-        let (code, said) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
-        assert!(code == 0 && said.contains("RECOVERED"), "{said}");
+        machines.wait_for_status("it advises recovery", |_, output| output.contains("quorate cluster recover n1"));
+        let (code, output) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
+        assert!(code == 2 && output.contains("runs on its own data"), "{output}");
+        let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
+        assert!(code == 0 && output.contains("RECOVERED"), "{output}");
         for key in &keys {
             until("the key is back", || machines.say(1, &format!("GET {key}")) == "$1 v");
         }
@@ -65,15 +65,15 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
 #[test]
 fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
     let mut machines = Machines::start_small(&["n1", "n2", "n3", "n4"]);
-    let (code, said) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
-    assert!(code == 2 && said.contains("n4 is running"), "{said}");
+    let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
+    assert!(code == 2 && output.contains("n4 is running"), "{output}");
     for at in [0, 3] {
         until("the node refuses too", || machines.say(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running"));
     }
     assert!(!machines.ask(0, "/v1/members").contains(r#""leaving":true"#));
     machines.kill(3);
-    let (code, said) = cluster(&machines, &["remove", "n4", "--lost", "--within", "120s"]);
-    assert!(code == 0 && said.contains("GONE"), "{said}");
+    let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "120s"]);
+    assert!(code == 0 && output.contains("GONE"), "{output}");
 }
 
 #[test]
@@ -88,12 +88,12 @@ fn key_listing_is_complete_or_fails() {
     assert_listed(&machines, &keys);
     machines.serve_with(2, "n3", &[]);
     assert_listed(&machines, &keys);
-    machines.wait_for_status("n3 is in sync", |_, said| said.starts_with("OK"));
+    machines.wait_for_status("n3 is in sync", |_, output| output.starts_with("OK"));
 
     // A node with an empty disk lists nothing, before it is admitted and while it is rebuilt.
     wipe(&mut machines, 1, "n2");
     machines.serve_with(1, "n2", &[]);
-    machines.wait_for_status("n2 asks", |_, said| said.contains("quorate cluster replace n2"));
+    machines.wait_for_status("n2 asks", |_, output| output.contains("quorate cluster replace n2"));
     assert!(machines.say(1, "SCAN 0").starts_with("-TRYAGAIN"));
     assert_listed(&machines, &keys);
     machines.kill(2);

@@ -11,14 +11,15 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     let log = |name: &str| fs::read_to_string(folder.join(format!("{name}.log"))).unwrap();
     machines.kill(2);
     machines.serve_with(2, "n3", &["--set", "timeouts.lease=2s", "--set", "storage.max_value=1KiB"]);
-    let said = machines.wait_for_status("it names the setting", |_, said| said.contains("timeouts.lease differs"));
-    assert!(said.contains("250ms on n1, n2") && said.contains("2s on n3"), "{said}");
-    assert!(said.contains("storage.max_value differs") && !said.contains("timeouts.election differs"), "{said}");
+    let output =
+        machines.wait_for_status("it names the setting", |_, output| output.contains("timeouts.lease differs"));
+    assert!(output.contains("250ms on n1, n2") && output.contains("2s on n3"), "{output}");
+    assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
     until("n1 logs it", || log("n1").contains("or on release 0.1.0: n3"));
 
     machines.kill(2);
     machines.serve_with(2, "n3", &[]);
-    machines.wait_for_status("all are equal", |_, said| said.starts_with("OK") && !said.contains("differs"));
+    machines.wait_for_status("all are equal", |_, output| output.starts_with("OK") && !output.contains("differs"));
     assert!(log("n3").contains("this node starts in 2.3 s"), "{}", log("n3"));
 
     machines.kill(2);

@@ -128,7 +128,7 @@ impl NodeState {
 ///
 /// Format 1 placed a keyspace with `n < rf` on the first `n` of the partition's `rf` replicas. Today such a keyspace
 /// has a placement of its own, on nodes that may hold none of its keys. The old replica sets are therefore stored as
-/// the result of a committed change in epoch 2. They depend only on the founding record, so all nodes store the same.
+/// the result of a committed change in epoch 2. They depend only on the bootstrap record, so all nodes store the same.
 fn placement_rows(founding: &config::Founding) -> Vec<ClusterRow> {
     let old = Placement::of(founding.members(), founding.partitions(), founding.rf(), &BTreeMap::new());
     let cluster = ClusterState::founded(founding.clone());
@@ -137,7 +137,7 @@ fn placement_rows(founding: &config::Founding) -> Vec<ClusterRow> {
     for (group, n) in cluster.groups() {
         for partition in (0..founding.partitions()).map(PartitionId) {
             let holders = &old.homes(partition)[..usize::from(n)];
-            let today: BTreeSet<_> = cluster.replicas(group, partition).homes().map(|home| home.node).collect();
+            let today: BTreeSet<_> = cluster.replicas(group, partition).homes().map(|replica| replica.node).collect();
             if holders.iter().any(|node| !today.contains(node)) {
                 let replica = |&node| Home { node, life: ClusterState::FOUNDED, counted: true };
                 let old = holders.iter().map(replica).collect();

@@ -81,7 +81,7 @@ impl OldStore {
             Ok(())
         })?;
         let node =
-            facts.translate().map_err(|error| self.damaged(&format!("the founding record is invalid: {error}")))?;
+            facts.translate().map_err(|error| self.damaged(&format!("the bootstrap record is invalid: {error}")))?;
         if node.is_none() && lost.is_empty() && last > LogPosition::ZERO {
             return Err(self.damaged("it has records but no identity"));
         }
