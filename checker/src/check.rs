@@ -5,17 +5,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rayon::prelude::*;
 
 use crate::certificate::{Key, Refusal};
-use crate::cluster::{Clusters, Trouble};
-use crate::direct::{Broken, Ruling};
 use crate::history::{History, KeyId, Kind, OperationId, Outcome, Time};
+use crate::linearizable::direct::{Broken, Ruling};
+use crate::linearizable::write_inference::{self, Swept};
+use crate::linearizable::{direct, inequality, register, search};
 use crate::model::ModelKind;
+use crate::model::read_groups::{Clusters, Trouble};
+use crate::model::rules::{Identity, Role, Rules, role};
 use crate::options::{Budget, Options};
 use crate::report::{Anomaly, Blocked, Conflict, KeyReport, Method, Report, Verdict, Violation};
-use crate::rules::{Identity, Role, Rules, role};
-use crate::sweep::{self, Swept};
-use crate::total::{self, Total};
-use crate::verdicts::Named;
-use crate::{direct, explain, inequality, register, search, verdicts};
+use crate::workloads::Named;
+use crate::workloads::total_queue::{self, Total};
+use crate::{explain, workloads};
 
 /// Judges every key of a history.
 pub fn check_history(history: &History, options: &Options) -> Report {
@@ -79,7 +80,7 @@ fn judge_key(
         judge_total(history, ids, rules, &mut report);
     } else if kind == ModelKind::Register {
         judge_register(history, ids, rules, options, clock, &mut report);
-    } else if let Some(named) = verdicts::judge(history, ids, rules, kind, options.strict) {
+    } else if let Some(named) = workloads::judge(history, ids, rules, kind, options.strict) {
         report.method = Method::Direct;
         report.settle(named);
     } else if !judge_directly(history, ids, rules, options, clock, &mut report) {
@@ -87,7 +88,7 @@ fn judge_key(
     }
     if options.versions_grow
         && report.verdict != Verdict::Violation
-        && let Some(broken) = verdicts::versions::judge(history, ids)
+        && let Some(broken) = workloads::versions::judge(history, ids)
     {
         (report.witness, report.blocked) = (None, None);
         report.break_by(broken);
@@ -98,7 +99,7 @@ fn judge_key(
 /// Judges the end of a queue, and nothing else of it.
 fn judge_total(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
     report.method = Method::Direct;
-    match total::judge(history, ids, rules) {
+    match total_queue::judge(history, ids, rules) {
         Total::Whole => {}
         Total::Broken(Conflict { anomaly, operations }, words) => {
             report.break_by(Broken { anomaly, operations, about: Vec::new(), words });
@@ -163,7 +164,7 @@ fn judge_register(
     }
     // Some value was written more than once. Perhaps never at one time. A sweep holds no more than a search.
     let fits = ids.len().saturating_mul(search::CALL_BYTES) <= clock.budget.bytes;
-    let swept = if fits { sweep::attribute(history, ids, rules) } else { Swept::Undecided };
+    let swept = if fits { write_inference::attribute(history, ids, rules) } else { Swept::Undecided };
     if let Swept::Clusters(clusters) = &swept {
         report.identity = clusters.identity;
         if let Ok(true) = judge_zones(history, ids, clusters, rules, options, report) {

@@ -28,59 +28,44 @@ struct Readme;
 #[cfg(test)]
 extern crate self as quorate_checker;
 
-mod asked;
-mod base64;
 mod certificate;
 mod check;
-mod cluster;
-mod direct;
+mod compat;
 mod explain;
+mod format;
 mod history;
-mod inequality;
-mod messages;
-mod minimize;
+pub mod levels;
+mod linearizable;
 mod model;
-mod online;
 mod options;
-mod print;
-mod read;
-mod register;
-mod render;
 mod report;
-mod rules;
 mod run;
-mod search;
-mod sweep;
-mod timeline;
-mod total;
 pub mod txn;
-mod value;
-mod verdicts;
-pub mod weaker;
-mod write;
-mod writers;
+mod workloads;
 
-pub use asked::Asked;
 pub use certificate::Refusal;
 pub use check::{check_history, check_history_with, verify, verify_all};
+#[doc(hidden)]
+pub use compat::*;
 pub use explain::describe;
+pub use explain::timeline::{label, timeline};
+pub use format::read::{
+    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,
+    read_with,
+};
+pub use format::write::{write_jepsen_edn, write_jsonl};
+pub use history::value::{Short, Value};
 pub use history::{
     ByKey, ClientId, Clock, History, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, OperationId, Outcome,
     TIME_MIN, Time,
 };
-pub use minimize::minimize;
+pub use linearizable::minimize::minimize;
+pub use linearizable::online::{CallId, Illegal, Online, Standing};
 pub use model::ModelKind;
-pub use online::{CallId, Illegal, Online, Standing};
+pub use model::rules::{FailedCas, Identity};
 pub use options::{Budget, Options, Stop};
-pub use read::{
-    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_jsonl,
-    read_with,
-};
 pub use report::{Anomaly, Blocked, KeyReport, Method, Report, Verdict, Violation};
-pub use rules::{FailedCas, Identity};
+pub use run::criterion::Asked;
 pub use run::{
     FileReport, FileVerdict, Finding, Judged, Progress, RunError, RunOptions, RunReport, Source, run, strongest,
 };
-pub use timeline::{label, timeline};
-pub use value::{Short, Value};
-pub use write::{write_jepsen_edn, write_jsonl};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Value;
 use crate::model::ModelKind;
-use crate::rules::{FailedCas, Rules};
+use crate::model::rules::{FailedCas, Rules};
 
 /// What a search may use. It answers unknown rather than use more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::Value;
 use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::model::ModelKind;
-use crate::rules::Identity;
+use crate::model::rules::Identity;
 
 /// The answer, for one key or for a whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_checker::levels::{Level, ladder};
 use quorate_checker::txn::{TxnOptions, check_transactions};
-use quorate_checker::weaker::{Level, ladder};
 use quorate_checker::{
     Budget, History, Options, ReadError, RunError, RunOptions, RunReport, Source, Stop, Verdict, check_history,
     check_stream, read_jsonl, run,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use quorate_checker::weaker::{Level, check_level, defined};
+use quorate_checker::levels::{Level, check_level, defined};
 use quorate_checker::{Format, ModelKind, Options, Recorded, Verdict, check_history, read};
 
 #[derive(Clone, Copy)]

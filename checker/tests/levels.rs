@@ -12,7 +12,7 @@ use common::causality::{Causality, Origin, origin, possible};
 use common::cells::{calls, is_linearizable, is_sequential, is_sequential_per_key};
 use common::draw_cells::draw;
 use common::ends::end;
-use quorate_checker::weaker::{How, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
+use quorate_checker::levels::{How, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
 
 fn drawn() -> u64 {
@@ -278,7 +278,7 @@ fn a_level_that_is_not_defined_is_refused_with_those_that_are() {
         let history = history.expect("some are long");
         let told = told_apart(&history, &[object])[0];
         for level in Level::ALL {
-            let refused = quorate_checker::weaker::defined(&history, model(object), level).err();
+            let refused = quorate_checker::levels::defined(&history, model(object), level).err();
             assert_eq!(refused.is_none(), told.how(level).is_some(), "{} {}", object.name(), level.name());
             if let Some(refused) = refused {
                 let text = refused.to_string();

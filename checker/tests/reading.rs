@@ -1,6 +1,6 @@
 //! Every format with a known verdict, and bad input named by line.
 
-use quorate_checker::weaker::eventual::{Conflicts, Dump, check_end};
+use quorate_checker::levels::eventual::{Conflicts, Dump, check_end};
 use quorate_checker::{
     Asked, FailedCas, Format, Kind, Level, NEVER, Online, Options, Outcome, ReadError, Recorded, RunOptions, Source,
     Value, Verdict, check_history, check_stream, read, read_jsonl, run, write_jepsen_edn, write_jsonl,

@@ -3,7 +3,8 @@
 mod common;
 
 use common::{Random, draw_history, draw_shape};
-use quorate_checker::weaker::{self, staleness};
+use quorate_checker::levels;
+use quorate_checker::levels::staleness;
 use quorate_checker::{
     Anomaly, FailedCas, Format, History, Identity, Kind, Level, Method, Operation, Options, Outcome, Report, Value,
     Verdict, check_history, read, read_jsonl, strongest, verify,
@@ -240,7 +241,7 @@ fn a_budget_is_kept_and_says_where_the_search_got_stuck() {
 }
 
 /// The verdict on one of the weaker levels.
-fn level(history: &History, level: weaker::Level) -> Verdict {
+fn level(history: &History, level: levels::Level) -> Verdict {
     strongest(history, &Options::deterministic(100_000)).verdict(level)
 }
 
@@ -265,9 +266,9 @@ fn a_client_with_two_calls_open_is_judged_but_has_no_session() {
     let text = "a put 1 0-9\n a put 2 5-15\n b get 2 16-17";
     ok(text);
     // Nobody knows the order of its calls. What is linearizable keeps every weaker promise all the same.
-    assert_eq!(level(&history(text), weaker::Level::MonotonicWrites), Verdict::Ok);
+    assert_eq!(level(&history(text), levels::Level::MonotonicWrites), Verdict::Ok);
     let stale = history("a put 1 0-9\n a put 2 5-15\n b get 2 16-17\n b get nil 18-19");
-    assert_eq!(level(&stale, weaker::Level::MonotonicWrites), Verdict::Unknown);
+    assert_eq!(level(&stale, levels::Level::MonotonicWrites), Verdict::Unknown);
 }
 
 #[test]
@@ -281,10 +282,10 @@ fn an_operation_cannot_return_before_it_began() {
 fn a_client_is_not_bound_by_a_call_that_it_gave_up() {
     // Read-your-writes does not hold a client to a write whose outcome it never learned.
     let gave_up = history("a put 1 0-?\n a get nil 10-11\n a get 1 12-13");
-    assert_eq!(level(&gave_up, weaker::Level::ReadYourWrites), Verdict::Ok);
+    assert_eq!(level(&gave_up, levels::Level::ReadYourWrites), Verdict::Ok);
     assert_eq!(check_history(&gave_up, &Options::default()).verdict, Verdict::Ok);
     let knew = history("a put 1 0-5\n a get nil 10-11\n a get 1 12-13");
-    assert_eq!(level(&knew, weaker::Level::ReadYourWrites), Verdict::Violation);
+    assert_eq!(level(&knew, levels::Level::ReadYourWrites), Verdict::Violation);
 }
 
 #[test]
@@ -333,8 +334,8 @@ fn eventual_reads_stay_in_the_session_and_staleness_sets() {
     let text = "a put 1 0-1\n a put 2 2-3\n b get 2 4-5\n b get 1 6-7 ~one";
     ok(text);
     let history = history(text);
-    assert_eq!(level(&history, weaker::Level::Linearizable), Verdict::Ok);
-    assert_eq!(level(&history, weaker::Level::MonotonicReads), Verdict::Violation);
+    assert_eq!(level(&history, levels::Level::Linearizable), Verdict::Ok);
+    assert_eq!(level(&history, levels::Level::MonotonicReads), Verdict::Violation);
     let measured = staleness::measure(&history, &Options::default());
     assert_eq!((measured.reads, measured.versions), (2, vec![1]));
 }
@@ -350,13 +351,13 @@ fn a_swap_to_the_value_it_expects_is_noticed_and_searched() {
 fn a_failed_swap_that_tells_nothing_leaves_the_weaker_levels_open() {
     // It says that the key held something else than 1, and nobody knows what. One order of all has a place for it.
     let silent = history("a put 1 0-1\n a put 2 2-3\n b get 1 4-5\n c cas 1>3 6-7!");
-    assert_eq!(level(&silent, weaker::Level::Sequential), Verdict::Ok);
-    assert_eq!(level(&silent, weaker::Level::Causal), Verdict::Ok);
+    assert_eq!(level(&silent, levels::Level::Sequential), Verdict::Ok);
+    assert_eq!(level(&silent, levels::Level::Causal), Verdict::Ok);
     // Where two disagree about the order of two writes there is none.
     let split = "a put 1 0-1\n b put 2 0-1\n c get 1 2-3\n c get 2 4-5\n d get 2 2-3\n d get 1 4-5\n e cas 1>3 6-7!";
-    assert_eq!(level(&history(split), weaker::Level::Sequential), Verdict::Violation);
-    assert_eq!(level(&history(split), weaker::Level::Causal), Verdict::Unknown);
-    assert_eq!(level(&history(&format!("{split} =2")), weaker::Level::Causal), Verdict::Ok);
+    assert_eq!(level(&history(split), levels::Level::Sequential), Verdict::Violation);
+    assert_eq!(level(&history(split), levels::Level::Causal), Verdict::Unknown);
+    assert_eq!(level(&history(&format!("{split} =2")), levels::Level::Causal), Verdict::Ok);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod common;
 
 use common::Random;
-use quorate_checker::weaker::{Level, Staleness, staleness};
+use quorate_checker::levels::{Level, Staleness, staleness};
 use quorate_checker::{History, Kind, ModelKind, Operation, Options, Value, Verdict, strongest};
 
 /// Lines of `client: w x 1, r y 2` — each client's calls one after the other; client by client in real time unless a

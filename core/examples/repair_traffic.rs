@@ -9,17 +9,18 @@
 
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
-use quorate_core::config::{Config, Founding, Member};
-use quorate_core::durable::{Step, StoreOp};
-use quorate_core::effect::{Notice, RepairNotice};
-use quorate_core::id::{ClusterId, Key, NodeId};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::{Body, Message, RepairMessage};
-use quorate_core::row::Row;
-use quorate_core::store::{self, MapTree};
-use quorate_core::time::{Duration, Instant, Now, WallTime};
-use quorate_core::version::{Content, Hlc, Record, Version};
-use quorate_core::{Effect, Effects, Input, Node, wire};
+use quorate_core::io::effect::{Notice, RepairNotice};
+use quorate_core::io::message::{Body, Message, RepairMessage};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::io::wire;
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::id::{ClusterId, Key, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::row::Row;
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::{Content, Hlc, Record, Version};
+use quorate_core::{Effect, Effects, Input, Node};
 use std::collections::VecDeque;
 
 const CLUSTER: ClusterId = ClusterId(1);

@@ -12,18 +12,19 @@
 //! of one. The disk is left out, and the tree holds nothing, so what is counted is the core alone.
 
 use bytes::Bytes;
-use quorate_core::config::{Config, Founding, Member};
-use quorate_core::durable::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::id::{CallId, ClusterId, GroupId, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken};
-use quorate_core::input::{ClientRequest, Command, Lifetime};
-use quorate_core::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::message::{Body, Message, ReplicaReply, ReplicaRequest};
-use quorate_core::row::{Row, RowRange, RowValue};
-use quorate_core::store::{MapTree, Piece, Store, Tree, TreeBatch};
-use quorate_core::time::{Duration, Instant, Now, WallTime};
-use quorate_core::version::{Content, Hlc, Record, Version};
-use quorate_core::wal::{Disk, DiskError, Options, SegmentId};
-use quorate_core::{Effect, Effects, Input, Node, wire};
+use quorate_core::io::input::{ClientRequest, Command, Lifetime};
+use quorate_core::io::message::{Body, Message, ReplicaReply, ReplicaRequest};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::io::wire;
+use quorate_core::storage::store::{MapTree, Piece, Store, Tree, TreeBatch};
+use quorate_core::storage::wal::{Disk, DiskError, Options, SegmentId};
+use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::id::{CallId, ClusterId, GroupId, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::{Content, Hlc, Record, Version};
+use quorate_core::{Effect, Effects, Input, Node};
 use std::collections::VecDeque;
 use std::hint::black_box;
 

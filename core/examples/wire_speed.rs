@@ -5,11 +5,11 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a stopwatch around the core, not in it")]
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
-use quorate_core::message::{Body, Message, ReplicaReply, ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
-use quorate_core::time::Duration;
-use quorate_core::version::{Actor, Content, Dot, Hlc, Record, Summary, Version};
-use quorate_core::wire::{self, Decoder, Limits};
+use quorate_core::io::message::{Body, Message, ReplicaReply, ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
+use quorate_core::io::wire::{self, Decoder, Limits};
+use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Hlc, Record, Summary, Version};
 use std::hint::black_box;
 use std::time::Instant;
 

@@ -27,62 +27,24 @@
 #![no_std]
 extern crate alloc;
 
-mod chain;
-mod clocks;
 pub mod cluster;
-pub mod config;
-mod config_log;
-mod configuration;
-mod context;
-mod coordinator;
-pub mod durable;
-pub mod effect;
-mod expiry;
-mod first_ends;
-mod hashes;
-mod hints;
-pub mod id;
-mod identity;
-pub mod input;
-pub mod keyspace;
-mod lease;
-mod lease_guard;
-mod liveness;
-mod losses;
-pub mod marks;
-mod membership;
-pub mod message;
-pub mod named;
+mod compat;
+pub mod coverage_points;
+pub mod io;
 pub mod node;
-pub mod placement;
-mod plain;
-pub mod presence;
-pub mod quorum;
-pub mod reach;
-mod refill;
-mod relay;
-mod repair;
-mod replica;
+mod protocol;
 mod router;
-pub mod row;
-pub mod several;
-pub mod shared;
-mod stamps;
-pub mod store;
-pub mod time;
-pub mod timers;
-pub mod update;
-mod vacate;
-pub mod version;
-pub mod wal;
-mod walls;
-pub mod wire;
+mod state;
+pub mod storage;
+pub mod types;
 
-pub use effect::{Effect, Effects};
-pub use hints::who_missed;
-pub use identity::Standing;
-pub use input::Input;
+#[doc(hidden)]
+pub use compat::*;
+pub use io::effect::{Effect, Effects};
+pub use io::input::Input;
 pub use node::Node;
+pub use protocol::hints::who_missed;
+pub use protocol::identity::Standing;
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]

@@ -1,41 +1,41 @@
 //! One member of the cluster as its host sees it: how it begins, the one way to change it, and what it can be asked.
 
-use crate::chain::Chain;
 use crate::cluster::ClusterState;
-use crate::config::{Config, Founding};
-use crate::config_log::ConfigLog;
-use crate::configuration::Configuration;
-use crate::context::{Context, NodeState};
-use crate::coordinator::Coordinator;
-use crate::durable::{DurableState, IdentityRecord, IdentityStage, Leases};
-use crate::effect::{BlankReason, Effects, IdentityNotice, Unavailable};
-use crate::expiry::Expiry;
-use crate::first_ends::FirstEnds;
-use crate::hashes::Hashes;
-use crate::hints::Hints;
-use crate::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
-use crate::identity::{Identity, Standing};
-use crate::input::Input;
-use crate::lease::Lease;
-use crate::lease_guard::LeaseGuard;
-use crate::liveness::Liveness;
-use crate::losses::Losses;
-use crate::membership::Membership;
-use crate::message::Sender;
-use crate::refill::Refill;
-use crate::repair::Repair;
-use crate::replica::Replica;
-use crate::router::Protocols;
-use crate::row::RowValue;
-use crate::stamps::Stamps;
-use crate::time::{Duration, Instant, Now};
-use crate::timers::{
+use crate::io::effect::{BlankReason, Effects, IdentityNotice, Unavailable};
+use crate::io::input::Input;
+use crate::io::message::Sender;
+use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
+use crate::io::timers::{
     ChainTimer, ConfigLogTimer, ExpiryTimer, HintTimer, IdentityTimer, LossTimer, MembershipTimer, RefillTimer,
     RepairTimer, Timers, VacateTimer,
 };
-use crate::vacate::Vacate;
-use crate::version::Hlc;
-use crate::walls::Walls;
+use crate::protocol::anti_entropy::Repair;
+use crate::protocol::chain::Chain;
+use crate::protocol::cleanup::Vacate;
+use crate::protocol::config_apply::Configuration;
+use crate::protocol::coordinator::Coordinator;
+use crate::protocol::data_loss::Losses;
+use crate::protocol::hints::Hints;
+use crate::protocol::identity::{Identity, Standing};
+use crate::protocol::raft::ConfigLog;
+use crate::protocol::rebuild::Refill;
+use crate::protocol::replica::Replica;
+use crate::protocol::swim::Membership;
+use crate::protocol::ttl::Expiry;
+use crate::router::Protocols;
+use crate::state::clock_skew::Walls;
+use crate::state::context::{Context, NodeState};
+use crate::state::lease_guard::LeaseGuard;
+use crate::state::merkle::Hashes;
+use crate::state::next_expiry::FirstEnds;
+use crate::state::reachability::Liveness;
+use crate::state::read_lease::Lease;
+use crate::state::timestamps::Stamps;
+use crate::types::config::{Config, Founding};
+use crate::types::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
+use crate::types::row::RowValue;
+use crate::types::time::{Duration, Instant, Now};
+use crate::types::version::Hlc;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -445,8 +445,8 @@ fn blank(told: &mut bool, input: Input, effects: &mut Effects) {
         effects.push(crate::Effect::Notice(IdentityNotice::Blank(BlankReason::NoIdentity).into()));
     }
     if let Input::Client { call, .. } = input {
-        let outcome = crate::effect::Outcome::Unavailable(Unavailable::Blank);
-        let response = crate::effect::ClientResponse::of(outcome, Default::default());
+        let outcome = crate::io::effect::Outcome::Unavailable(Unavailable::Blank);
+        let response = crate::io::effect::ClientResponse::of(outcome, Default::default());
         effects.push(crate::Effect::Reply { call, response });
     }
 }

@@ -2,26 +2,26 @@
 //!
 //! This is the only wiring between protocols: what one must tell another is its return value, passed on here.
 
-use crate::chain::Chain;
 use crate::cluster::{Change, ClusterState};
-use crate::config_log::ConfigLog;
-use crate::configuration::{Configuration, Reconfigured};
-use crate::context::{Context, ToSelf};
-use crate::coordinator::{Caller, Coordinator, Heard};
-use crate::durable::StoreOutcome;
-use crate::expiry::Expiry;
-use crate::hints::{self, Hints};
-use crate::id::{EntryId, Epoch, NodeId, Owner, StoreToken, Term};
-use crate::identity::{Identity, Standing};
-use crate::input::Input;
-use crate::losses::Losses;
-use crate::membership::Membership;
-use crate::message::{Body, Sender};
-use crate::refill::Refill;
-use crate::repair::Repair;
-use crate::replica::Replica;
-use crate::timers::Timer;
-use crate::vacate::Vacate;
+use crate::io::input::Input;
+use crate::io::message::{Body, Sender};
+use crate::io::storage_op::StoreOutcome;
+use crate::io::timers::Timer;
+use crate::protocol::anti_entropy::Repair;
+use crate::protocol::chain::Chain;
+use crate::protocol::cleanup::Vacate;
+use crate::protocol::config_apply::{Configuration, Reconfigured};
+use crate::protocol::coordinator::{Caller, Coordinator, Heard};
+use crate::protocol::data_loss::Losses;
+use crate::protocol::hints::{self, Hints};
+use crate::protocol::identity::{Identity, Standing};
+use crate::protocol::raft::ConfigLog;
+use crate::protocol::rebuild::Refill;
+use crate::protocol::replica::Replica;
+use crate::protocol::swim::Membership;
+use crate::protocol::ttl::Expiry;
+use crate::state::context::{Context, ToSelf};
+use crate::types::id::{EntryId, Epoch, NodeId, Owner, StoreToken, Term};
 use serde::{Deserialize, Serialize};
 
 /// Every protocol of a node: one more is a field here, and an arm wherever something can be meant for it.

@@ -132,7 +132,7 @@ fn core_is_free_of_std_and_nobody_is_unsafe() {
 #[test]
 fn threads_of_the_simulator_stay_outside_a_run() {
     for (file, text) in sources(&root().join("sim/src")) {
-        let is_sweep = file.file_name().is_some_and(|name| name == "hunt.rs");
+        let is_sweep = file.file_name().is_some_and(|name| name == "runner.rs");
         assert!(is_sweep || !code(&text).contains("std::thread"), "{} uses threads", file.display());
     }
 }

@@ -24,7 +24,7 @@ fn read_sources(folder: &Path, module: &[String], into: &mut BTreeMap<Module, St
         };
         if path.is_dir() {
             read_sources(&path, &own, into);
-        } else if is_rust && name != "tests" {
+        } else if is_rust && name != "tests" && name != "compat" {
             *into.entry(own).or_default() += &code(&fs::read_to_string(&path).expect("a text"));
         }
     }

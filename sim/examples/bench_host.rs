@@ -13,14 +13,14 @@
 #![allow(clippy::disallowed_types, reason = "a table of the bench host that is never walked")]
 
 use bytes::Bytes;
-use quorate_core::config::{Config, Founding, Member};
-use quorate_core::durable::StoreError;
-use quorate_core::id::{CallId, ClusterId, Key, LogPosition, NodeId};
-use quorate_core::input::{ClientRequest, Command, Lifetime};
-use quorate_core::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::store::{Piece, Tree, TreeBatch, carry_out};
-use quorate_core::time::{Duration, Instant, Now, WallTime};
+use quorate_core::io::input::{ClientRequest, Command, Lifetime};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::storage::store::{Piece, Tree, TreeBatch, carry_out};
+use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::id::{CallId, ClusterId, Key, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use slab::Slab;
 use std::cmp::Reverse;

@@ -8,9 +8,9 @@
 //! Rows: shipped, idle, busy, seeds, digest, snapshot, large, start. The core alone is `bench_host`.
 //! Each rate is the best of three rounds: a busy machine only ever makes them slower.
 
-use quorate_core::id::NodeId;
-use quorate_core::keyspace::Mode;
-use quorate_sim::plan::Scenario;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, EVENTS_MAX, Report, Session, VerdictWord, draw, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{

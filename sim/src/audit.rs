@@ -7,9 +7,9 @@
 //! A few thousand seeds take every branch, and bugs stay hidden all the same. So it is also counted in which *situations* each was
 //! taken: while which kind of fault was in progress, and by a node in which role. That number goes on growing.
 
+use crate::generate::{DrawOptions, Scenario};
 use crate::oracle::DECEIVED;
-use crate::plan::{DrawOptions, Scenario};
-use quorate_core::marks::MARKS;
+use quorate_core::coverage_points::MARKS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -243,7 +243,7 @@ mod tests {
     fn a_situation_counts_once_and_only_while_its_fault_is_in_progress() {
         let mut faults = InProgress::default();
         faults.begin(Fault::Loss { per_million: 1, until: 50 }, 10, 100);
-        faults.begin(Fault::ClockStep { n: quorate_core::id::NodeId(1), by: 1 }, 20, 100);
+        faults.begin(Fault::ClockStep { n: quorate_core::types::id::NodeId(1), by: 1 }, 20, 100);
         let of = |role, at| {
             let mut audit = Audit::default();
             audit.mark_under("m".into(), role, faults.at(at));
@@ -261,7 +261,7 @@ mod tests {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 text.push_str(&sources(&path));
-            } else if path.file_name().is_some_and(|name| name != "reach.rs" && name != "audit.rs") {
+            } else if path.file_name().is_some_and(|name| name != "coverage.rs" && name != "audit.rs") {
                 text.push_str(&std::fs::read_to_string(path).expect("a source"));
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Folded multiplication (the mixing step of wyhash): two words cost one multiplication, so it can be always on.
 
-use quorate_core::version::Content;
+use quorate_core::types::version::Content;
 use serde::{Deserialize, Serialize};
 
 /// The fold so far.

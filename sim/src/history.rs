@@ -1,8 +1,8 @@
 //! What clients did and saw.
 
 use bytes::Bytes;
-use quorate_core::id::NodeId;
-use quorate_core::version::Version;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::Do;
 use serde::{Deserialize, Serialize};
 

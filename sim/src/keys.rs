@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
-use quorate_core::config::Founding;
-use quorate_core::id::{GroupId, Key, PartitionId};
-use quorate_core::keyspace::{Keyspace, Levels, Versions};
-use quorate_core::row::Row;
-use quorate_core::shared::Shared;
-use quorate_core::version::{Summary, Version};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::{GroupId, Key, PartitionId};
+use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
+use quorate_core::types::row::Row;
+use quorate_core::types::shared::Shared;
+use quorate_core::types::version::{Summary, Version};
 use quorate_traces::Plan;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

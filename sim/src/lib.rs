@@ -21,37 +21,40 @@
 //! | table.rs, as_json.rs | rows that cloned worlds share until one of them changes them; values that only JSON can hold |
 #![forbid(unsafe_code)]
 
+mod action;
 mod as_json;
 mod audit;
-mod deed;
+mod compat;
+mod debug;
 mod digest;
 pub mod exhaustive;
 mod explain;
+pub mod generate;
 mod history;
 mod keys;
 mod node_settings;
 mod oracle;
-pub mod plan;
 mod report;
 mod rng;
 mod run;
 mod sweep;
 mod table;
-mod walk;
 mod world;
 
+pub use action::Deed;
 pub use audit::{Audit, Count};
-pub use deed::Deed;
+#[doc(hidden)]
+pub use compat::*;
+pub use debug::{Change, Condition, Halt, Journey, Met, Moment, Rerun, Session, SnapshotError, Told};
 pub use explain::{Difference, bisect, causality, differences, failure, shrink};
+pub use generate::{DrawOptions, draw};
 pub use history::{Ending, OpRecord};
 pub use oracle::{DECEIVED, Property, Violation};
-pub use plan::{DrawOptions, draw};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};
-pub use sweep::{hunt, tally};
-pub use walk::{Change, Condition, Halt, Journey, Met, Moment, Rerun, Session, SnapshotError, Told};
-pub use world::disk;
+pub use sweep::{runner, summary};
+pub use world::machine::disk;
 
 /// Wall time for budgets, handed in by whoever may look at a clock; a run never does.
 pub trait Stopwatch: Sync {

@@ -4,8 +4,8 @@
 //! same pair, since leases are granted only among nodes that agree.
 
 use crate::rng::{Purpose, Stream};
-use quorate_core::config::Config;
-use quorate_core::time::Duration;
+use quorate_core::types::config::Config;
+use quorate_core::types::time::Duration;
 use quorate_traces::{Patience, Shape};
 
 /// Lease lengths, in sixths of the plan's election timeout.

@@ -1,7 +1,7 @@
 //! The committed traces: each comes to what it says, and the page that lists them is up to date.
 
 use quorate_sim::failure::{Circumstances, block, trace};
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, draw, run};
 use quorate_traces::corpus::{CORPUS_BYTES_MAX, TRACE_BYTES_MAX, index, load_all};
 use quorate_traces::{FaultKind, Origin, PlanTrace, VerdictWord};

@@ -1,8 +1,8 @@
 //! The same seed gives the same run: twice in one process, in another process, written down and read back.
 
-use quorate_core::effect::{CoordinatorNotice, Notice, PhaseKind};
+use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
 use quorate_core::{Effect, Effects};
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, draw, record, run};
 use quorate_traces::{Expect, NodeTrace, Origin, PlanTrace, VerdictWord};
 use std::process::Command;
@@ -81,7 +81,7 @@ fn a_host_that_follows_no_request_gets_everything_else() {
     };
     let mut left_out = 0;
     for seed in 0..20 {
-        let (_, trace) = record(&draw(seed, &DrawOptions::default()), quorate_core::id::NodeId(1));
+        let (_, trace) = record(&draw(seed, &DrawOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::of_results());
         for step in &trace.steps {
@@ -99,7 +99,7 @@ fn a_host_that_follows_no_request_gets_everything_else() {
 fn a_node_that_was_recorded_lives_the_same_life_again() {
     for seed in 0..20 {
         let plan = draw(seed, &DrawOptions::default());
-        let (report, trace) = record(&plan, quorate_core::id::NodeId(1));
+        let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
         assert_eq!(report, run(&plan), "recording changes nothing");
         let Some(trace) = trace else { continue };
         let mut trace = NodeTrace::read(&trace.write()).expect("what is written can be read");

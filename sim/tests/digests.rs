@@ -3,7 +3,7 @@
 //! A move, a rename or a rewording must not change them. After an intended change in behaviour, update the snapshot with
 //! `INSTA_UPDATE=always cargo test -p quorate-sim --test digests`.
 
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, draw, run};
 
 #[test]

@@ -1,6 +1,6 @@
 //! Every schedule of a few operations on a register or a chain, and of a few elections, to a depth.
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::exhaustive::{Explored, Limits, election, key};
 use quorate_traces::Do;
 

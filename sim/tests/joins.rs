@@ -1,7 +1,7 @@
 //! Nodes that the founding does not know are created during a run, and stay blank as long as nobody lets them in.
 
-use quorate_core::id::NodeId;
-use quorate_sim::plan::Scenario;
+use quorate_core::types::id::NodeId;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, Journey, Session, VerdictWord, draw, run};
 use quorate_traces::{ClockPlan, Plan, Scheduler};
 

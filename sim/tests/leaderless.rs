@@ -1,7 +1,7 @@
 //! Whoever decides who the members are is not asked for data.
 
-use quorate_core::message::ConfigLogKind;
-use quorate_sim::plan::Scenario;
+use quorate_core::io::message::ConfigLogKind;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, Ending, Report, draw, run};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 

@@ -4,7 +4,7 @@
 //! would. Two processes run the same seed; a determinism check that let any of these pass would be worth nothing.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "these are the leaks")]
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{DrawOptions, EVENTS_MAX, Session, draw};
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord};
 use std::collections::HashMap;

@@ -1,9 +1,9 @@
 //! One home of every partition is replaced while clients work and things go wrong, by a configuration service that tells
 //! each node at its own time.
 
-use quorate_core::id::NodeId;
-use quorate_core::keyspace::Mode;
-use quorate_sim::plan::Scenario;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, Property, Report, VerdictWord, draw, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, Do, Level, Op, Plan, ServicePlan};

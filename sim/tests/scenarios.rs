@@ -1,8 +1,8 @@
 //! What each scenario is for, in small.
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
+use quorate_sim::generate::Scenario;
 use quorate_sim::hunt::{News, Sweep, sweep};
-use quorate_sim::plan::Scenario;
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Change, DrawOptions, EVENTS_MAX, Property, Session, Stopwatch, VerdictWord, draw, run};
 use quorate_traces::{Do, Fault, FaultRecord, Latency, Op};

@@ -1,9 +1,9 @@
 //! A run that was saved and gone on with is the run that was not; another future is another run; and where two part.
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::bisect::bisect;
 use quorate_sim::causality::why;
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_sim::shrink::shrink;
 use quorate_sim::{
     Change, Condition, DrawOptions, EVENTS_MAX, Halt, Journey, Met, Session, SnapshotError, Stopwatch, VerdictWord,

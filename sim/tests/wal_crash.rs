@@ -3,8 +3,8 @@
 mod wal_model;
 
 use proptest::prelude::*;
-use quorate_core::id::LogPosition;
-use quorate_core::wal::{Disk, DiskError};
+use quorate_core::storage::wal::{Disk, DiskError};
+use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SimDisk};
 use wal_model::{Step, TestDisk, World, steps};
 

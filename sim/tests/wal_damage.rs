@@ -3,10 +3,10 @@
 mod wal_model;
 
 use bytes::Bytes;
-use quorate_core::id::LogPosition;
-use quorate_core::wal::{
+use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, Lost, OpenError, Options, Record, Recovered, SegmentId,
 };
+use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SECTOR_BYTES, SimDisk};
 use wal_model::small_options;
 
@@ -562,7 +562,7 @@ impl Disk for Watched {
 
 #[test]
 fn options_that_contradict_each_other_are_named() {
-    use quorate_core::wal::OptionsError;
+    use quorate_core::storage::wal::OptionsError;
     let good = small_options(0);
     assert_eq!(good.check(), Ok(()));
     assert_eq!(Options::default().check(), Ok(()));

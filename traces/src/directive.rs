@@ -1,6 +1,6 @@
 //! What a plan decides about single messages, whatever its streams would.
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A message by its stable name: the `count`-th of its kind on its link, counted from 1. `n4>n3/Hint#7`.

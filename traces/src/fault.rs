@@ -5,7 +5,7 @@
 //! streams decide the rest; so taking one record out changes nothing about the others.
 
 use crate::names::{self, Blob};
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A fault and when it begins.

@@ -14,7 +14,7 @@ pub const VALUE_BYTES_MAX: usize = 2 << 20;
 /// A node, `n4`.
 pub mod node {
     use super::{Deserializer, Serializer, numbered};
-    use quorate_core::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     /// As `n4`.
     ///
@@ -36,7 +36,7 @@ pub mod node {
 /// Nodes, `["n1","n2"]`.
 pub mod nodes {
     use super::{Deserialize, Deserializer, Serialize, Serializer};
-    use quorate_core::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     #[derive(Serialize, Deserialize)]
     #[serde(transparent)]

@@ -14,7 +14,7 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
-use quorate_core::time::Now;
+use quorate_core::types::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! What clients do in a plan: who asks what of whom, and what comes of an answer that does not come.
 
 use crate::names::{self, Blob};
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// One client operation.

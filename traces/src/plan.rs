@@ -11,8 +11,8 @@ use crate::directive::Directive;
 use crate::fault::FaultRecord;
 use crate::names::{self};
 use crate::op::Op;
-use quorate_core::id::NodeId;
-use quorate_core::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use serde::{Deserialize, Serialize};
 
 /// Everything a run depends on.

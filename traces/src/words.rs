@@ -97,7 +97,7 @@ pub fn span(micros: i64) -> String {
 mod tests {
     use super::*;
     use crate::{CrashPoint, DiskFate};
-    use quorate_core::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     #[test]
     fn a_fault_says_whom_it_concerns_and_for_how_long() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::Key;
 use crate::history::{Kind, OperationId, Outcome};
-use crate::rules::interval;
+use crate::model::rules::interval;
 
 impl Key<'_> {
     /// The calls outside that may not be left out.

@@ -2,11 +2,11 @@
 
 use super::Key;
 use crate::Value;
+use crate::history::log_messages::{Told, told};
 use crate::history::{Kind, OperationId, Outcome, Time};
-use crate::messages::{Told, told};
 use crate::model::ModelKind;
+use crate::model::rules::interval;
 use crate::report::Anomaly;
-use crate::rules::interval;
 
 impl Key<'_> {
     /// Is this what the record says? `None` for an anomaly that is none of theirs.

@@ -10,7 +10,7 @@ use super::{DEAD_ENDS_MAX, Identity, Key, State, TRIED_MAX};
 use crate::Value;
 use crate::history::{KeyId, Kind, Operation, OperationId, Outcome};
 use crate::model::ModelKind;
-use crate::rules::{Role, role};
+use crate::model::rules::{Role, role};
 
 impl Record<'_> {
     /// Do these calls, with all that may explain their answers, have no order? Each key by itself, or all together. `None`

@@ -7,10 +7,10 @@ use std::collections::{HashMap, HashSet};
 
 use super::{Identity, Key, Refusal, TRIED_MAX};
 use crate::Value;
-use crate::cluster::NONE;
 use crate::history::{ByKey, History, KeyId, Kind, OperationId, Outcome};
 use crate::model::ModelKind;
-use crate::rules::{Role, Rules, role};
+use crate::model::read_groups::NONE;
+use crate::model::rules::{Role, Rules, role};
 
 /// Which writes of its key an answer must show, or something newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use super::Key;
 use crate::Value;
 use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
-use crate::rules::interval;
+use crate::model::rules::interval;
 
 impl Key<'_> {
     /// Do these answers show an element more often than it was put in?

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{Identity, Key, Refusal, State};
 use crate::history::{History, KeyId, OperationId, Time};
 use crate::model::ModelKind;
-use crate::rules::{Rules, interval};
+use crate::model::rules::{Rules, interval};
 
 /// Each operation that took effect stands in the order once, none of a client behind one that it called after the end of
 /// the first, and every answer is what its key would have said there.

@@ -4,8 +4,8 @@ use super::{LISTED_MAX, describe, who};
 use crate::Value;
 use crate::certificate::Limits;
 use crate::history::{History, OperationId};
+use crate::model::rules::Rules;
 use crate::report::Anomaly;
-use crate::rules::Rules;
 
 fn start(history: &History, id: OperationId) -> String {
     history.clock().show(history.operation(id).invoke)

@@ -7,9 +7,11 @@
 
 mod clock;
 mod kind;
+pub(crate) mod log_messages;
 mod micro;
 mod names;
 mod operation;
+pub(crate) mod value;
 
 pub use clock::Clock;
 pub use kind::{FailedCas, Kind, Level, Meaning, Outcome};

@@ -1,6 +1,6 @@
 //! Names, numbered in order of appearance.
 
-use crate::value::{FastMap, Short};
+use crate::history::value::{FastMap, Short};
 
 /// A list of names, numbered in order of appearance.
 #[derive(Clone, Debug, Default)]

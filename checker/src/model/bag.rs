@@ -6,10 +6,10 @@
 //! equal elements the last is taken first, which leaves most for the marks.
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
+use crate::model::rules::Rules;
 use crate::model::{Call, Calls, Model, States};
-use crate::rules::Rules;
-use crate::value::FastMap;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {

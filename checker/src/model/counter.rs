@@ -2,8 +2,8 @@
 
 use crate::Value;
 use crate::history::{History, Kind, OperationId, Outcome};
+use crate::model::rules::Rules;
 use crate::model::{Call, Calls, Model, States};
-use crate::rules::Rules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Op {

@@ -8,11 +8,11 @@
 use std::borrow::Cow;
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model;
+use crate::model::rules::{FailedCas, Rules};
 use crate::model::{Call, Calls, Model, States};
-use crate::rules::{FailedCas, Rules};
-use crate::value::FastMap;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {

@@ -5,9 +5,9 @@
 //! whatever order there is stands without it. Else it may have happened, with some token that nobody saw.
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{ClientId, History, Kind, Operation, OperationId, Outcome, Time};
 use crate::model::{Call, Calls, Model, States};
-use crate::value::FastMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Op {

@@ -8,13 +8,16 @@ pub(crate) mod counter;
 pub(crate) mod kv;
 pub(crate) mod lock;
 pub(crate) mod queue;
+pub(crate) mod read_groups;
 pub(crate) mod register;
 pub(crate) mod registers;
+pub(crate) mod rules;
 pub(crate) mod set;
+pub(crate) mod writers;
 
+use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
-use crate::rules::{Rules, interval};
-use crate::value::FastMap;
+use crate::model::rules::{Rules, interval};
 
 /// Which object a key is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

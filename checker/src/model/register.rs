@@ -4,10 +4,10 @@
 //! apart.
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{History, OperationId};
+use crate::model::rules::{Role, Rules, role};
 use crate::model::{Call, Calls, Model};
-use crate::rules::{Role, Rules, role};
-use crate::value::FastMap;
 
 /// What a call does to a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -3,10 +3,10 @@
 //! Values may repeat, and a call sees what it wrote itself before. What a call of unknown outcome read says nothing.
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{History, Kind, Micro, OperationId, Outcome, micro};
+use crate::model::rules::Rules;
 use crate::model::{Call, Calls, Model, States};
-use crate::rules::Rules;
-use crate::value::FastMap;
 
 /// One micro-operation, registers and values by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,10 +1,10 @@
 //! A set: elements are added and removed, a read returns all of them.
 
 use crate::Value;
+use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome};
+use crate::model::rules::Rules;
 use crate::model::{Call, Calls, Model, States};
-use crate::rules::Rules;
-use crate::value::FastMap;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {

@@ -3,12 +3,14 @@
 //! A command line needs nothing but this module: it names the sources, sets [`RunOptions`], prints what comes back
 //! and exits with [`RunReport::exit_code`]. Files are judged side by side; each is dropped once its report is written.
 
-mod judged;
+mod checked;
+pub(crate) mod criterion;
 mod outcome;
 mod remarks;
+pub(crate) mod render;
 mod source;
 
-pub use judged::{Finding, Judged};
+pub use checked::{Finding, Judged};
 pub use outcome::{FileReport, FileVerdict, RunError, RunReport};
 use remarks::remarks;
 use source::Counted;
@@ -21,20 +23,22 @@ use std::time::Instant;
 
 use rayon::prelude::*;
 
-use crate::asked::Asked;
+use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
+use crate::format::read::{self, ReadError, ReadOptions, Recorded, Room, give_back_aside};
+use crate::format::write;
 use crate::history::{History, Meaning};
-use crate::minimize::minimize_all;
+use crate::levels;
+use crate::levels::Ladder;
+use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
+use crate::linearizable::minimize::minimize_all;
+use crate::linearizable::search::Clock;
 use crate::model::ModelKind;
+use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
-use crate::read::{self, ReadError, ReadOptions, Recorded, Room, give_back_aside};
 use crate::report::{Report, Verdict};
-use crate::rules::FailedCas;
-use crate::search::Clock;
+use crate::run::criterion::Asked;
 use crate::txn::{self, RegisterOrder, TxnAsked, TxnOptions};
-use crate::weaker::eventual::{Conflicts, Dump, EndReport, check_end};
-use crate::weaker::{self, Ladder};
-use crate::{Value, render, write};
 
 /// How to run.
 #[derive(Clone, Debug, Default)]
@@ -166,7 +170,7 @@ fn judge_recorded(
     let asked_as_one = judged.model == ModelKind::MultiRegister && !matches!(options.asked, Asked::Isolation(_));
     let of_transactions = txn::is_transactional(history) && !asked_as_one;
     if let (Asked::Weaker(level), false) = (options.asked, of_transactions) {
-        weaker::defined(history, options.options.model, level)
+        levels::defined(history, options.options.model, level)
             .map_err(|undefined| RunError::NotDefined(undefined.to_string()))?;
     }
     progress(Progress::Judging(name, history.len()));
@@ -184,7 +188,7 @@ fn judge_recorded(
         // That is a verdict of its own, told as such.
         judged.model = ModelKind::MultiRegister;
     } else if let Asked::Isolation(level) = options.asked {
-        let defined = weaker::Level::ALL.iter().map(|level| level.name().to_string());
+        let defined = levels::Level::ALL.iter().map(|level| level.name().to_string());
         return Err(not_defined(&level.name(), "calls that are no transactions", defined));
     }
     let mut report = check_history_with(history, &judged, &|done, all| progress(Progress::Keys(name, done, all)));
@@ -193,11 +197,11 @@ fn judge_recorded(
     judged.budget.time = left(&judged);
     let ladder = match options.asked {
         Asked::Linearizable | Asked::Isolation(_) => None,
-        Asked::Weaker(level) => Some(weaker::check_level(history, &report, &judged, level)),
-        Asked::Strongest => Some(weaker::ladder(history, &report, &judged)),
+        Asked::Weaker(level) => Some(levels::check_level(history, &report, &judged, level)),
+        Asked::Strongest => Some(levels::ladder(history, &report, &judged)),
     };
     if let (Some(ladder), true) = (&ladder, options.verify) {
-        verified += weaker::verify(history, ladder, &judged).map_err(|(level, refusal)| RunError::Certificate {
+        verified += levels::verify(history, ladder, &judged).map_err(|(level, refusal)| RunError::Certificate {
             key: format!("(all keys, level {})", level.name()),
             refusal,
         })?;
@@ -337,7 +341,7 @@ fn finish(history: &History, report: &mut Report, judged: &Options, options: &Ru
 /// A ladder for callers who have a history in memory.
 pub fn strongest(history: &History, options: &Options) -> Ladder {
     let report = check_history(history, options);
-    weaker::ladder(history, &report, options)
+    levels::ladder(history, &report, options)
 }
 
 #[cfg(test)]

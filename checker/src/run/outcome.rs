@@ -1,10 +1,11 @@
 //! What becomes of a source: a verdict, or why there is none; and of several, one exit code.
 
-use super::judged::Judged;
+use super::checked::Judged;
 use crate::certificate::Refusal;
-use crate::read::ReadError;
+use crate::format::read::ReadError;
 use crate::report::Verdict;
-use crate::{render, txn};
+use crate::run::render;
+use crate::txn;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;

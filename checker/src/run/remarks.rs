@@ -1,14 +1,14 @@
 //! What the last line says beside the verdict.
 
 use super::RunOptions;
-use crate::asked::Asked;
 use crate::check::check_history;
+use crate::format::read::{NilReads, Recorded, Room};
 use crate::history::{History, Kind, Operation, Outcome};
+use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
-use crate::read::{NilReads, Recorded, Room};
 use crate::report::Verdict;
-use crate::rules::FailedCas;
-use crate::{Value, weaker};
+use crate::run::criterion::Asked;
+use crate::{Value, levels};
 use std::time::{Duration, Instant};
 
 /// What the last line says beside the verdict: whether any answer could have contradicted it, and what nil reads do.
@@ -51,7 +51,7 @@ fn of_calls(history: &History, judged: &Options, asked: Asked) -> Verdict {
     let report = check_history(history, judged);
     match asked {
         Asked::Linearizable | Asked::Strongest | Asked::Isolation(_) => report.verdict,
-        Asked::Weaker(level) => weaker::check_level(history, &report, judged, level).verdict(level),
+        Asked::Weaker(level) => levels::check_level(history, &report, judged, level).verdict(level),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Where histories come from, and how far the reading is.
 
-use crate::read::{self, EndedBy, ReadError};
-use crate::search::Clock;
+use crate::format::read::{self, EndedBy, ReadError};
+use crate::linearizable::search::Clock;
 use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read};

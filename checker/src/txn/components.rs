@@ -7,8 +7,8 @@
 //!
 //! Source: Tarjan, *Depth-first search and linear graph algorithms* (SIAM J. Comput. 1972).
 
+use super::budget::{Ended, Meter};
 use super::graph::{Graph, Label};
-use super::meter::{Ended, Meter};
 use super::transactions::NONE;
 
 /// Which edges may follow which.

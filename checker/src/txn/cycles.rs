@@ -6,10 +6,10 @@
 //! which walks count. The question whether a level is broken never hangs on the search for short ones, which has a
 //! limit in edges.
 
+use super::budget::{Ended, Meter};
 use super::components::{self, Walk};
 use super::graph::{Edge, Edges, Graph, Label};
 use super::level::{Anomaly, Isolation, Order, Shape};
-use super::meter::{Ended, Meter};
 use super::transactions::{NONE, Transactions};
 
 /// One edge of a cycle, between transactions.

@@ -6,13 +6,13 @@ use crate::Value;
 use crate::history::{History, OperationId};
 
 use super::cycles::{Cycle, Step, classify};
+use super::direct_anomalies::Trouble;
 use super::finding::{Dependency, Edge, Finding, Why};
 use super::graph::Label;
 use super::level::{Anomaly, Shape};
 use super::lists::{BEYOND, Lists};
 use super::registers::{self, Version};
 use super::transactions::{Call, Holds, Mop, NONE, Transactions};
-use super::trouble::Trouble;
 use super::versions::Versions;
 
 /// A transaction by its line, or by its place where it comes from no file.

@@ -10,7 +10,7 @@
 
 use crate::history::NEVER;
 
-use super::meter::{Ended, Meter};
+use super::budget::{Ended, Meter};
 use super::transactions::Transactions;
 
 /// Why one transaction comes before another.

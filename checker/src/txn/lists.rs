@@ -11,13 +11,13 @@
 //! Source: Kingsbury and Alvaro, *Elle* (VLDB 2020), sections 4.2 and 5.
 
 use crate::Value;
-use crate::value::FastSet;
+use crate::history::value::FastSet;
 
+use super::budget::{Ended, Meter};
+use super::direct_anomalies::Troubles;
 use super::graph::{Edges, Label};
 use super::level::Shape;
-use super::meter::{Ended, Meter};
 use super::transactions::{Call, Holds, NONE, Transactions};
-use super::trouble::Troubles;
 
 /// A read that shows something beyond what is trusted.
 pub(crate) const BEYOND: u32 = NONE - 1;

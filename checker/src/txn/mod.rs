@@ -18,40 +18,40 @@
 //!
 //! Source: Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations* (VLDB 2020).
 
+mod budget;
 mod components;
 mod cycles;
+mod direct_anomalies;
 mod explain;
 mod finding;
 mod graph;
 mod level;
 mod lists;
-mod meter;
 mod registers;
+mod render;
 mod report;
-mod show;
 mod single;
 mod transactions;
-mod trouble;
 mod verify;
 mod versions;
 
+use crate::format::read::ReadError;
 use crate::history::{History, Kind};
-use crate::read::ReadError;
 
 pub use finding::{Dependency, Edge, Finding, Why};
 pub use level::{Anomaly, FORBIDDEN, Isolation, Level, Order, Row, Shape};
+pub(crate) use render::Shown;
+pub use render::TxnAsked;
 pub use report::{TxnOptions, TxnReport};
-pub(crate) use show::Shown;
-pub use show::TxnAsked;
 pub use transactions::RegisterOrder;
 pub use verify::{FindingRefusal, verify};
 
+use budget::{Ended, Meter};
+use direct_anomalies::Troubles;
 use explain::Explainer;
 use graph::Edges;
 use lists::Lists;
-use meter::{Ended, Meter};
 use transactions::{Holds, Transactions, Unread};
-use trouble::Troubles;
 use versions::Versions;
 
 /// Is this a history of transactions? Then it is judged as a whole.

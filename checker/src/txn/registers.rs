@@ -8,12 +8,12 @@
 //!
 //! Source: Kingsbury and Alvaro, *Elle* (VLDB 2020), section 5.2.
 
+use super::budget::{Ended, Meter};
+use super::direct_anomalies::Troubles;
 use super::graph::{Edges, Label};
 use super::level::Shape;
 use super::lists::Touches;
-use super::meter::{Ended, Meter};
 use super::transactions::{Call, Holds, NONE, Transactions};
-use super::trouble::Troubles;
 
 /// The version that a key begins with.
 const INITIAL: u32 = NONE - 1;

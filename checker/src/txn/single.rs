@@ -8,13 +8,13 @@
 //! Sources: Cerone, Bernardi and Gotsman (CONCUR 2015), axiom INT; Bailis et al. (VLDB 2014), 5.1.1.
 
 use crate::Value;
-use crate::value::FastMap;
+use crate::history::value::FastMap;
 
+use super::budget::{Ended, Meter};
+use super::direct_anomalies::Troubles;
 use super::level::Shape;
 use super::lists::{BEYOND, Lists};
-use super::meter::{Ended, Meter};
 use super::transactions::{Call, Holds, NONE, Transactions};
-use super::trouble::Troubles;
 
 /// Judges each transaction alone, then those that write what they read.
 pub(crate) fn judge(

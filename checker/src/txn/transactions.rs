@@ -5,12 +5,12 @@
 //! so a second write is an error of the input, with its line.
 
 use crate::Value;
+use crate::format::read::ReadError;
 pub(crate) use crate::history::Micro as Call;
+use crate::history::value::FastMap;
 use crate::history::{ClientId, History, Kind, OperationId, Outcome, Time, micro};
-use crate::read::ReadError;
-use crate::value::FastMap;
 
-use super::meter::{Ended, Meter};
+use super::budget::{Ended, Meter};
 
 /// No index.
 pub(crate) const NONE: u32 = u32::MAX;

@@ -9,16 +9,16 @@
 
 use crate::Value;
 use crate::history::OperationId;
-use crate::value::FastMap;
+use crate::history::value::FastMap;
 
+use super::budget::{Ended, Meter};
 use super::components::{self, Walk};
+use super::direct_anomalies::{Trouble, Troubles};
 use super::graph::{Edges, Graph, Label};
 use super::level::Shape;
 use super::lists::Touches;
-use super::meter::{Ended, Meter};
 use super::registers::{Version, version};
 use super::transactions::{Call, Holds, NONE, RegisterOrder, Transactions};
-use super::trouble::{Trouble, Troubles};
 use super::{cycles::Step, finding::Why};
 
 /// The version that a key begins with.

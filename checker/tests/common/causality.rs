@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_checker::weaker::{Level, Object};
+use quorate_checker::levels::{Level, Object};
 use quorate_checker::{Kind, Operation, Outcome, Value};
 
 use super::cells::{Plain, apply, initial, is_session, items, text};

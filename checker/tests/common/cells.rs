@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_checker::weaker::Object;
+use quorate_checker::levels::Object;
 use quorate_checker::{History, Kind, Operation, Outcome, Value};
 
 /// What one key holds. What nobody knows exactly is a set of what it may be.

@@ -1,6 +1,6 @@
 //! Random small histories of every object: true runs, with answers replaced by those of other runs.
 
-use quorate_checker::weaker::Object;
+use quorate_checker::levels::Object;
 use quorate_checker::{History, Kind, Operation, Outcome, Value};
 
 use super::Random;

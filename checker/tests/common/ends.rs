@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_checker::weaker::Object;
+use quorate_checker::levels::Object;
 use quorate_checker::{Kind, Operation, Outcome, Value};
 
 use super::cells::{items, number};

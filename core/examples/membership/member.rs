@@ -2,14 +2,15 @@
 
 use super::host::{Found, Member, Said};
 use bytes::Bytes;
-use quorate_core::config::{self, Config, Founding};
-use quorate_core::effect::{MembershipNotice, Notice};
-use quorate_core::id::{ClusterId, LogPosition, NodeId};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::{Body, Message};
-use quorate_core::store::MapTree;
-use quorate_core::time::{Duration, Instant, Now, WallTime};
-use quorate_core::{Effect, Effects, Input, Node, Standing, wire};
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, Message};
+use quorate_core::io::wire;
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::config::{self, Config, Founding};
+use quorate_core::types::id::{ClusterId, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::{Effect, Effects, Input, Node, Standing};
 
 const CLUSTER: ClusterId = ClusterId(1);
 const START_OF_WALLS: u64 = 1_700_000_000_000_000;

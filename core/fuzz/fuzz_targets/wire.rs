@@ -7,8 +7,8 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use quorate_core::id::ClusterId;
-use quorate_core::wire::{self, Decoder, Hello, Limits};
+use quorate_core::types::id::ClusterId;
+use quorate_core::io::wire::{self, Decoder, Hello, Limits};
 
 const CLUSTER: ClusterId = ClusterId(7);
 const PAYLOAD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - 40;

@@ -7,9 +7,9 @@
 //! Pure: the list follows from what the cluster is, and from who is there to take something over.
 
 use super::{Change, ClusterState, Home, PartitionChange, Replicas, Stage, Step};
-use crate::config::Member;
-use crate::id::{Epoch, GroupId, NodeId, PartitionId};
-use crate::keyspace::{Keyspace, Versions};
+use crate::types::config::Member;
+use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use crate::types::keyspace::{Keyspace, Versions};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -222,9 +222,9 @@ fn nearness<'a>(member: &Member, others: impl Iterator<Item = &'a Member>) -> [u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Founding;
-    use crate::id::{ClusterId, EntryId, Incarnation, Term};
-    use crate::keyspace::Mode;
+    use crate::types::config::Founding;
+    use crate::types::id::{ClusterId, EntryId, Incarnation, Term};
+    use crate::types::keyspace::Mode;
     use alloc::collections::BTreeSet;
     use alloc::format;
     use alloc::string::{String, ToString};

@@ -15,7 +15,7 @@
 //! Source: van Renesse and Schneider, *Chain Replication* (OSDI 2004), section 3.
 
 use super::{Change, ChangeError, ClusterState, Home, PartitionChange, PartitionConfig, Replicas, Stage, Step};
-use crate::id::{Epoch, NodeId};
+use crate::types::id::{Epoch, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -142,7 +142,7 @@ pub(super) fn stepped(mut config: PartitionConfig, epoch: Epoch, step: &Step) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{GroupId, PartitionId};
+    use crate::types::id::{GroupId, PartitionId};
 
     fn nodes(numbers: &[u32]) -> Vec<NodeId> {
         numbers.iter().copied().map(NodeId).collect()

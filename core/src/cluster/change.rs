@@ -5,9 +5,9 @@
 
 use super::chain;
 use super::{ClusterRow, ClusterState, Home, Life, MemberRow, MemberStage, PartitionConfig, Stage, Voter, Voters};
-use crate::config::{Founding, Member};
-use crate::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId};
-use crate::keyspace::Keyspace;
+use crate::types::config::{Founding, Member};
+use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId};
+use crate::types::keyspace::Keyspace;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;

@@ -19,6 +19,8 @@ mod balance;
 mod chain;
 mod change;
 mod partition;
+pub mod placement;
+pub mod quorum;
 mod regions;
 mod voters;
 
@@ -28,11 +30,11 @@ pub use change::{Change, ChangeError, PartitionChange, Step};
 pub use partition::{Home, PartitionConfig, Replicas, Stage};
 pub use voters::{Voter, Voters};
 
-use crate::config::{Founding, Member};
-use crate::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
-use crate::keyspace::{Keyspace, Versions};
-use crate::placement::{self, Placement};
-use crate::shared::Shared;
+use crate::cluster::placement::Placement;
+use crate::types::config::{Founding, Member};
+use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
+use crate::types::keyspace::{Keyspace, Versions};
+use crate::types::shared::Shared;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -154,7 +156,7 @@ pub struct Entry {
 impl Entry {
     /// Bytes that it takes on a disk.
     pub(crate) fn bytes(&self) -> usize {
-        crate::plain::size(self)
+        crate::types::codec::size(self)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Who keeps one partition of a group: the homes on both sides of a move, and which of them count.
 
 use super::ClusterState;
-use crate::id::{Epoch, GroupId, NodeId, PartitionId};
-use crate::quorum::{Requirement, Tally, Target};
+use crate::cluster::quorum::{Requirement, Tally, Target};
+use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 

@@ -9,10 +9,10 @@
 //! Sources: scylladb#6905 (one of none was waited for), scylladb#994 (the new side of a move was left out).
 
 use super::{ClusterState, Home, Replicas, Stage};
-use crate::config::Member;
-use crate::id::{GroupId, NodeId, PartitionId};
-use crate::keyspace::{Need, Regional};
-use crate::quorum::{Requirement, Tally, Target};
+use crate::cluster::quorum::{Requirement, Tally, Target};
+use crate::types::config::Member;
+use crate::types::id::{GroupId, NodeId, PartitionId};
+use crate::types::keyspace::{Need, Regional};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 

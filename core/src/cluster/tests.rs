@@ -1,7 +1,7 @@
 use super::*;
-use crate::id::ClusterId;
-use crate::keyspace::{Mode, Need};
-use crate::quorum::Verdict;
+use crate::cluster::quorum::Verdict;
+use crate::types::id::ClusterId;
+use crate::types::keyspace::{Mode, Need};
 use alloc::format;
 use alloc::vec;
 use bytes::Bytes;
@@ -265,7 +265,7 @@ proptest! {
 
 #[test]
 fn while_a_partition_moves_each_region_speaks_for_both_sides() {
-    use crate::keyspace::Regional::{EachQuorum, LocalOne, LocalQuorum};
+    use crate::types::keyspace::Regional::{EachQuorum, LocalOne, LocalQuorum};
     // 1 and 3 in a, 2 and 4 in b, 5 in c.
     let place =
         |member: Member| Member { region: ["c", "a", "b", "a", "b"][member.id.0 as usize % 5].into(), ..member };

@@ -8,8 +8,8 @@
 //! chosen anew.
 
 use super::{ChangeError, ClusterRow, ClusterState};
-use crate::config::Member;
-use crate::id::{Epoch, NodeId};
+use crate::types::config::Member;
+use crate::types::id::{Epoch, NodeId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -142,9 +142,9 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::cluster::Change;
-    use crate::config::Founding;
-    use crate::id::{ClusterId, EntryId, Incarnation, Term};
-    use crate::keyspace::{Keyspace, Mode};
+    use crate::types::config::Founding;
+    use crate::types::id::{ClusterId, EntryId, Incarnation, Term};
+    use crate::types::keyspace::{Keyspace, Mode};
     use alloc::format;
     use alloc::string::String;
     use alloc::vec;

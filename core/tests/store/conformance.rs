@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::cluster::{Change, Entry};
-use quorate_core::durable::{Done, Fact, Step, StoreOp, StoreOutcome};
-use quorate_core::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::several::Several;
-use quorate_core::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
+use quorate_core::io::storage_op::{Done, Fact, Step, StoreOp, StoreOutcome};
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::non_empty::Several;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A store under test.

@@ -6,10 +6,10 @@ mod updates;
 use conformance::{Subject, scan_while_writes_go_on, story, tell};
 use proptest::prelude::*;
 use proptest::test_runner::{TestError, TestRunner};
-use quorate_core::durable::{Step, StoreOp, StoreOutcome};
-use quorate_core::row::RowKind;
-use quorate_core::several::Several;
-use quorate_core::store::MapTree;
+use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::non_empty::Several;
+use quorate_core::types::row::RowKind;
 use std::collections::VecDeque;
 
 /// Every operation ends at once, and nothing outlives the process.

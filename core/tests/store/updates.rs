@@ -1,12 +1,12 @@
 //! Updates of a chain and how they come to stand among the data.
 
-use quorate_core::durable::{Done, Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
-use quorate_core::row::{Row, RowRange, RowValue};
-use quorate_core::several::Several;
-use quorate_core::store::MapTree;
-use quorate_core::update::{STUBS, Update, row_at, updates};
-use quorate_core::version::{Actor, Content};
+use quorate_core::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::chain_update::{STUBS, Update, row_at, updates};
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
+use quorate_core::types::non_empty::Several;
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::{Actor, Content};
 
 const PLACE: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
 

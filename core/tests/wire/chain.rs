@@ -3,12 +3,12 @@
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
-use quorate_core::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, Named, PartitionId, RequestId};
-use quorate_core::message::{Base, ChainAnswer, ChainId, ChainMessage, There};
-use quorate_core::named::{Clients, Results};
-use quorate_core::time::Duration;
-use quorate_core::update::{Attempt, Condition, Edit, Forgotten, Update};
-use quorate_core::version::{Content, Hlc, Record, Version};
+use quorate_core::io::message::{Base, ChainAnswer, ChainId, ChainMessage, There};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
+use quorate_core::types::dedup::{Clients, Results};
+use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, Named, PartitionId, RequestId};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 
 fn chain() -> impl Strategy<Value = ChainId> {
     (any::<u8>(), any::<u16>(), any::<u64>()).prop_map(|(group, partition, epoch)| ChainId {

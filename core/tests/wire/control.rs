@@ -6,11 +6,11 @@ use proptest::prelude::*;
 use quorate_core::cluster::{
     Change, ClusterRow, Entry, Life, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step, Voter, Voters,
 };
-use quorate_core::config::Member;
-use quorate_core::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::message::{Body, ConfigLogMessage, MembershipMessage};
-use quorate_core::presence::{Presence, Rank, Rumour};
-use quorate_core::time::{Duration, Instant};
+use quorate_core::io::message::{Body, ConfigLogMessage, MembershipMessage};
+use quorate_core::types::config::Member;
+use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::member_state::{Presence, Rank, Rumour};
+use quorate_core::types::time::{Duration, Instant};
 
 fn node() -> impl Strategy<Value = NodeId> {
     any::<u32>().prop_map(NodeId)

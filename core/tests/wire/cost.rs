@@ -1,8 +1,8 @@
 //! What messages cost: allocations, and copies of values.
 
 use crate::*;
-use quorate_core::version::Stamped;
-use quorate_core::wire::Encoded;
+use quorate_core::io::wire::Encoded;
+use quorate_core::types::version::Stamped;
 
 #[test]
 fn a_long_message_costs_one_buffer_and_only_once_it_has_begun_in_earnest() {

@@ -3,16 +3,16 @@
 use crate::{PAYLOAD_MAX, chain, control, value};
 use proptest::prelude::*;
 use quorate_core::cluster::{Home, PartitionConfig};
-use quorate_core::config::Founding;
-use quorate_core::id::{Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId};
-use quorate_core::keyspace::{Need, Regional};
-use quorate_core::message::{
+use quorate_core::io::message::{
     Body, Compared, ConfigurationMessage, ForwardMessage, ForwardedEnd, Found, HintMessage, IdentityMessage,
     IdentityRefusal, Message, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
-use quorate_core::time::Duration;
-use quorate_core::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
+use quorate_core::io::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId};
+use quorate_core::types::keyspace::{Need, Regional};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
 
 fn hlc() -> impl Strategy<Value = Hlc> {
     (0..=Hlc::MAX.as_ticks()).prop_map(|ticks| Hlc::from_ticks(ticks).unwrap())

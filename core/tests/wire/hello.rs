@@ -2,9 +2,9 @@
 
 use crate::refused::malformed;
 use crate::*;
-use quorate_core::config::{Founding, Member};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::wire::{Fault, Hello, HelloError, Names};
+use quorate_core::io::wire::{Fault, Hello, HelloError, Names};
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 
 fn founding(cluster: u64, rf: u8) -> Founding {
     let member = |id| Member::new(NodeId(id), "z", "r");

@@ -12,18 +12,18 @@ use crate::raw::{Raw, field, meta_of, nested};
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use quorate_core::cluster::{Home, PartitionConfig};
-use quorate_core::id::{
-    Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
-};
-use quorate_core::keyspace::Need;
-use quorate_core::message::{
+use quorate_core::io::message::{
     Body, Compared, ConfigurationMessage, ForwardMessage, ForwardedEnd, Found, HintMessage, IdentityMessage,
     IdentityRefusal, Message, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
-use quorate_core::time::Duration;
-use quorate_core::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
-use quorate_core::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
+use quorate_core::io::message::{ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
+use quorate_core::io::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
+use quorate_core::types::id::{
+    Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
+};
+use quorate_core::types::keyspace::Need;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
 
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
 const WITHIN: Duration = Duration::from_millis(800);

@@ -2,7 +2,7 @@
 
 use crate::{CLUSTER, whole};
 use bytes::Bytes;
-use quorate_core::message::Message;
+use quorate_core::io::message::Message;
 
 /// A frame as the table in `wire/frame.rs` describes it; every field may lie.
 #[derive(Clone)]

@@ -1,7 +1,7 @@
 //! What is refused, by which name, and at what price.
 
 use crate::*;
-use quorate_core::wire::Fault;
+use quorate_core::io::wire::Fault;
 
 pub(crate) fn malformed(field: &'static str, fault: Fault) -> FrameError {
     FrameError::Malformed { field, fault }

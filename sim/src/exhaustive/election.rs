@@ -10,15 +10,15 @@
 //! The voters are the core's own nodes. What one does next depends on it alone, so it is reckoned once for each look that it
 //! can have, and a state of the cluster is a few numbers.
 
-use super::look::look;
+use super::fingerprint::look;
 use super::voter::{Happening, Said, Voter};
 use super::{Explored, Limits, Space, follow};
 use crate::oracle::Property;
 use bytes::Bytes;
-use quorate_core::config::{Founding, Member};
-use quorate_core::id::{ClusterId, EntryId, NodeId};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::{Body, ConfigLogMessage, Message, Sender};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message, Sender};
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{ClusterId, EntryId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 

@@ -11,8 +11,8 @@
 //! | look | how a state looks to whoever does not care for times |
 
 pub mod election;
+mod fingerprint;
 pub mod key;
-mod look;
 mod voter;
 
 use crate::oracle::Property;

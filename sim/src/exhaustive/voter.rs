@@ -3,16 +3,16 @@
 //! Whoever hears something has waited long before: it has lost sight of its leader, and gives its vote to whoever deserves
 //! it. A voter that refuses because it hears a leader is one whom the question has not reached.
 
-use super::look::look;
+use super::fingerprint::look;
 use quorate_core::cluster::ClusterRow;
-use quorate_core::config::{Config, Founding};
-use quorate_core::durable::{Fact, Step, StoreOp};
-use quorate_core::effect::{ConfigLogNotice, Notice};
-use quorate_core::id::{Boot, EntryId, Epoch, LogPosition, NodeId, Owner, StoreToken, Term};
-use quorate_core::message::{Body, ConfigLogMessage, Message, Sender};
-use quorate_core::store::{self, MapTree};
-use quorate_core::time::{Duration, Instant, Now, WallTime};
-use quorate_core::version::Hlc;
+use quorate_core::io::effect::{ConfigLogNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message, Sender};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::config::{Config, Founding};
+use quorate_core::types::id::{Boot, EntryId, Epoch, LogPosition, NodeId, Owner, StoreToken, Term};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::Hlc;
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -3,10 +3,10 @@
 //! Both are walked side by side until their folds differ; then the event before, and every node whose state differs, are
 //! what to look at.
 
+use crate::debug::Moment;
+use crate::debug::Session;
 use crate::explain::difference::{Difference, differences};
-use crate::walk::Moment;
-use crate::walk::Session;
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use std::fmt;
 
 /// Fields of one node that are named.

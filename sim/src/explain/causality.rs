@@ -6,9 +6,9 @@
 //! some branch still escapes.
 
 use crate::Stopwatch;
+use crate::debug::Session;
 use crate::oracle::Property;
 use crate::run::{EVENTS_MAX, run};
-use crate::walk::Session;
 use quorate_traces::{Act, Directive, FaultRecord, MessageName, Op, Plan};
 use std::collections::BTreeSet;
 

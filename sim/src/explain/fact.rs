@@ -1,12 +1,12 @@
 //! The one fact that explains a read which missed a write: who held the write when the read was answered, and what had
 //! become of the messages that would have brought it to the others.
 
-use crate::deed::names;
+use crate::action::names;
+use crate::debug::{Reach, Session};
 use crate::history::OpRecord;
 use crate::report::Report;
-use crate::walk::{Reach, Session};
-use quorate_core::id::NodeId;
-use quorate_core::version::Version;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::{Do, Plan};
 use std::collections::BTreeMap;
 

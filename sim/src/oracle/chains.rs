@@ -3,9 +3,9 @@
 //! What everybody is said to have is on the disk of each member, in one order. Whoever serves under a new epoch holds all that was
 //! acknowledged under those before. And whoever answers a read alone is a member by all that anybody has read of the cluster.
 
-use super::judgement::{Judgement, Property, broken, node_name};
+use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::cluster::ClusterState;
-use quorate_core::id::{Epoch, GroupId, PartitionId};
+use quorate_core::types::id::{Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -16,10 +16,10 @@
 //! that walls which have never been near each other have never agreed. A node keeps what it was told against its monotonic
 //! clock, so one whose monotonic clock drifts takes walls for near that were so at another time.
 
-use super::ends::Walls;
-use super::judgement::{Judgement, Property, broken};
-use quorate_core::time::{Duration, Now, WallTime};
-use quorate_core::version::Hlc;
+use super::property::{Judgement, Property, broken};
+use super::ttl::Walls;
+use quorate_core::types::time::{Duration, Now, WallTime};
+use quorate_core::types::version::Hlc;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -220,7 +220,7 @@ impl Clocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::time::Instant;
+    use quorate_core::types::time::Instant;
 
     fn read(wall: u64) -> Now {
         Now { monotonic: Instant::from_micros(wall), wall: WallTime::from_micros(wall) }

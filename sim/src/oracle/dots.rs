@@ -1,10 +1,10 @@
 //! A1: no two write events of a key share a dot, one version has one content, and no two processes of one life speak
 //! under the same boot.
 
-use super::judgement::{Broken, Judgement, Property, broken, node_name, show};
+use super::property::{Broken, Judgement, Property, broken, node_name, show};
 use crate::table::Table;
-use quorate_core::id::{Boot, Incarnation};
-use quorate_core::version::{Actor, Dot, Summary, Version};
+use quorate_core::types::id::{Boot, Incarnation};
+use quorate_core::types::version::{Actor, Dot, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,8 +92,8 @@ impl Dots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::id::{Incarnation, NodeId};
-    use quorate_core::version::Hlc;
+    use quorate_core::types::id::{Incarnation, NodeId};
+    use quorate_core::types::version::Hlc;
 
     fn version(ticks: u64, sequence: u64) -> Version {
         let actor = Actor { node: NodeId(1), incarnation: Incarnation(7) };

@@ -6,10 +6,10 @@
 //!
 //! Across a restart: what was durable is there again (A3, B6), unless damage to that disk was injected.
 
-use super::judgement::{Judgement, Property, broken, node_name, show};
-use super::seen::Written;
+use super::observation::Written;
+use super::property::{Judgement, Property, broken, node_name, show};
 use crate::table::Table;
-use quorate_core::version::{Summary, Version};
+use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -196,7 +196,7 @@ impl Durable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::version::Hlc;
+    use quorate_core::types::version::Hlc;
 
     fn write(ticks: u64) -> Summary {
         Summary::of(Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT })

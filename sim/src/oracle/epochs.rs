@@ -7,10 +7,10 @@
 //!
 //! State: none.
 
-use super::judgement::{Judgement, Property, broken, node_name};
+use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::Input;
-use quorate_core::effect::Outcome;
-use quorate_core::message::{Body, ReplicaRefusal, ReplicaReply};
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::{Body, ReplicaRefusal, ReplicaReply};
 
 /// Whether an input says that a home acts under another epoch than the phase that asked it.
 pub(crate) fn tells_of_epochs(input: &Input) -> bool {

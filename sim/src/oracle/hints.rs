@@ -2,9 +2,9 @@
 //!
 //! Counted on its disk, whatever it has counted itself and however often it has started since.
 
-use super::judgement::{Judgement, Property, broken, node_name};
-use quorate_core::id::NodeId;
-use quorate_core::row::RowValue;
+use super::property::{Judgement, Property, broken, node_name};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::RowValue;
 use std::collections::BTreeMap;
 
 /// What a note is reckoned to take beside its key.

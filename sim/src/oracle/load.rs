@@ -3,7 +3,7 @@
 //! Counted from outside: what was taken in and is not answered. Of a write that nobody waits for any more it is not known when
 //! it ends, so it is left out.
 
-use super::judgement::{Judgement, Property, broken, node_name};
+use super::property::{Judgement, Property, broken, node_name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

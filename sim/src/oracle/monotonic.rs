@@ -3,10 +3,10 @@
 //! A write acknowledged by W homes, or a read that made sure of R homes, binds every later read that asks more than
 //! N - W (or N - R) of them.
 
-use super::judgement::{Judgement, Property, broken, show};
+use super::property::{Judgement, Property, broken, show};
 use crate::keys::KeyFacts;
 use crate::table::Table;
-use quorate_core::version::{Hlc, Summary, Version};
+use quorate_core::types::version::{Hlc, Summary, Version};
 use serde::{Deserialize, Serialize};
 
 /// For each key and number of homes: what so many homes are known to hold. A key's list ends where nothing more is
@@ -76,8 +76,8 @@ impl Monotonic {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::id::Key;
-    use quorate_core::keyspace::{Keyspace, Mode, Versions};
+    use quorate_core::types::id::Key;
+    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
 
     #[test]
     fn a_read_that_goes_back_is_seen_where_quorums_overlap() {

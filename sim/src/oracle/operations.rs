@@ -1,19 +1,19 @@
 //! Who looks at an operation on its way: when it begins, is given a version, is answered, and ends for its client.
 
-use super::available::Available;
+use super::availability::Available;
 use super::dots::Dots;
-use super::ends::Ends;
-use super::judgement::{Broken, Judgement, Property, broken, node_name};
 use super::monotonic::Monotonic;
+use super::property::{Broken, Judgement, Property, broken, node_name};
 use super::regions::Regions;
+use super::ttl::Ends;
 use super::{Asked, Docket, Oracles};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use quorate_core::cluster::ClusterState;
-use quorate_core::effect::{ClientResponse, Outcome};
-use quorate_core::keyspace::{Need, Regional, Versions};
-use quorate_core::version::{Summary, Version};
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::keyspace::{Need, Regional, Versions};
+use quorate_core::types::version::{Summary, Version};
 use quorate_traces::Do;
 
 impl Oracles {

@@ -5,10 +5,10 @@
 //! majorities of the same homes meet, so this judges how answers are counted: twice from one home, from an earlier life,
 //! under another epoch, or too few of them. Of two sets of homes only the versions can tell.
 
-use super::judgement::{Judgement, Property, broken, show};
+use super::property::{Judgement, Property, broken, show};
 use crate::table::Table;
-use quorate_core::id::NodeId;
-use quorate_core::version::{Actor, Summary};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::{Actor, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,8 +107,8 @@ impl Quorums {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::id::Incarnation;
-    use quorate_core::version::{Hlc, Version};
+    use quorate_core::types::id::Incarnation;
+    use quorate_core::types::version::{Hlc, Version};
 
     fn lives(nodes: &[u32], incarnation: u64) -> Vec<Actor> {
         let life = |&node: &u32| Actor { node: NodeId(node), incarnation: Incarnation(incarnation) };

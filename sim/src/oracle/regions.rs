@@ -5,10 +5,10 @@
 //! sides.
 
 use super::durable::Durable;
-use super::judgement::{Judgement, Property, broken, show};
+use super::property::{Judgement, Property, broken, show};
 use crate::keys::KeyFacts;
-use quorate_core::keyspace::{Need, Regional};
-use quorate_core::version::Summary;
+use quorate_core::types::keyspace::{Need, Regional};
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -95,9 +95,9 @@ impl Regions {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::id::Key;
-    use quorate_core::keyspace::{Keyspace, Mode, Versions};
-    use quorate_core::version::{Hlc, Version};
+    use quorate_core::types::id::Key;
+    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_core::types::version::{Hlc, Version};
 
     #[test]
     fn a_region_knows_its_own_writes_and_those_of_all() {

@@ -1,15 +1,15 @@
 //! Which oracle looks at what: an arm for each thing that can be [`Seen`].
 
-use super::available::Available;
-use super::elects::Elects;
-use super::honest::Honest;
-use super::judgement::{Property, broken, node_name};
-use super::ledger::Ledger;
-use super::{Asked, Docket, Oracles, Seen, epochs, leftovers, order};
+use super::acked_writes::Ledger;
+use super::availability::Available;
+use super::election::Elects;
+use super::property::{Property, broken, node_name};
+use super::wal_loss::Honest;
+use super::{Asked, Docket, Oracles, Seen, epochs, garbage, raft_safety};
 use crate::history::Ending;
 use crate::keys::Keys;
-use quorate_core::effect::{Outcome, PhaseKind, RequestRefusal};
-use quorate_core::keyspace::Versions;
+use quorate_core::io::effect::{Outcome, PhaseKind, RequestRefusal};
+use quorate_core::types::keyspace::Versions;
 use quorate_traces::Do;
 
 impl Oracles {
@@ -207,7 +207,7 @@ impl Oracles {
             Seen::Leads { node, generation, term } => {
                 docket.enter(None, None, self.order.leads(node, generation, term))
             }
-            Seen::LogEnds { node, read, last } => docket.enter(None, None, order::follows(node, read, last)),
+            Seen::LogEnds { node, read, last } => docket.enter(None, None, raft_safety::follows(node, read, last)),
             Seen::Voter { node, at, read, beat, said } => {
                 docket.enter(None, None, self.elects.says(at, said));
                 docket.enter(None, None, self.votes.says(node, read, beat, said));
@@ -215,8 +215,8 @@ impl Oracles {
                     docket.enter(None, None, self.order.says(node, said));
                 }
             }
-            Seen::Unkept { node, what } => docket.enter(None, None, order::unkept(node, &what)),
-            Seen::Strays { node, key } => docket.enter(key, None, leftovers::strays(node)),
+            Seen::Unkept { node, what } => docket.enter(None, None, raft_safety::unkept(node, &what)),
+            Seen::Strays { node, key } => docket.enter(key, None, garbage::strays(node)),
 
             Seen::Finds { at, by, node, is_gone } => {
                 docket.enter(None, None, self.presence.finds(at, by, node, is_gone))
@@ -256,7 +256,7 @@ impl Oracles {
                 docket.enter(None, None, self.traffic.rested(span, healed, sent, refilled))
             }
             Seen::Stays(leftover) => {
-                let (key, judgement) = leftovers::stays(leftover);
+                let (key, judgement) = garbage::stays(leftover);
                 docket.enter(key, None, judgement);
             }
             Seen::Drained { key, held, all } => {

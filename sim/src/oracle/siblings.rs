@@ -4,11 +4,11 @@
 //! values that a client was given tell which puts it has seen. A put whose value is not there in the end must have been
 //! seen by some other write, or have been there when a deletion looked for what there was to delete.
 
-use super::judgement::{Judgement, Property, broken, node_name, show};
+use super::property::{Judgement, Property, broken, node_name, show};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use bytes::Bytes;
-use quorate_core::version::{Content, Record, Sibling, Version};
+use quorate_core::types::version::{Content, Record, Sibling, Version};
 use quorate_traces::Do;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,8 +135,8 @@ fn values_of(record: Option<&Record>) -> &[Sibling] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::id::NodeId;
-    use quorate_core::version::{Actor, Dot, Hlc, Put, Summary};
+    use quorate_core::types::id::NodeId;
+    use quorate_core::types::version::{Actor, Dot, Hlc, Put, Summary};
 
     fn record(op: u32, client: u32, what: Do, value: Option<&'static str>) -> OpRecord {
         OpRecord {
@@ -172,7 +172,7 @@ mod tests {
                 bytes_max: 999,
                 is_alone: false,
             };
-            Some(quorate_core::version::Siblings::mint(held, &put).expect("numbers rise").record)
+            Some(quorate_core::types::version::Siblings::mint(held, &put).expect("numbers rise").record)
         };
         sequences.iter().fold(None, mint).expect("there is one").into()
     }

@@ -4,9 +4,9 @@
 //! How much that is follows from how often nodes ask each other. Each protocol that talks for ever is judged by itself: next to one
 //! that asks often, another could say ten times what it should, and nobody would hear it.
 
-use super::judgement::{Judgement, Property, broken};
-use quorate_core::keyspace::Versions;
-use quorate_core::message::{ChainKind, ConfigLogKind, Kind};
+use super::property::{Judgement, Property, broken};
+use quorate_core::io::message::{ChainKind, ConfigLogKind, Kind};
+use quorate_core::types::keyspace::Versions;
 use quorate_traces::{Cluster, Patience};
 use serde::{Deserialize, Serialize};
 

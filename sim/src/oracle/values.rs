@@ -1,8 +1,8 @@
 //! No value that nobody wrote, no write both failed and visible; and B6: what a home shows of a key never goes back.
 
-use super::judgement::{Judgement, Property, broken, node_name, show};
+use super::property::{Judgement, Property, broken, node_name, show};
 use crate::table::Table;
-use quorate_core::version::{Summary, Version};
+use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::version::Hlc;
+    use quorate_core::types::version::Hlc;
 
     fn version(ticks: u64) -> Version {
         Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT }

@@ -3,10 +3,10 @@
 //! Leases stand on it. That two leaders give them at once takes a cut, a restart, an election and a read within one lease; the vote
 //! that makes it possible shows far sooner.
 
-use super::judgement::{Judgement, Property, broken, node_name};
-use quorate_core::id::Term;
-use quorate_core::message::ConfigLogMessage;
-use quorate_core::time::Instant;
+use super::property::{Judgement, Property, broken, node_name};
+use quorate_core::io::message::ConfigLogMessage;
+use quorate_core::types::id::Term;
+use quorate_core::types::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

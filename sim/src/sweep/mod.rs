@@ -1,4 +1,4 @@
 //! Many seeds on all cores, and the sum of what they found.
 
-pub mod hunt;
-pub mod tally;
+pub mod runner;
+pub mod summary;

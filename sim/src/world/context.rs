@@ -6,14 +6,14 @@
 
 use super::event::{Event, Heard};
 use super::queue::Queue;
+use crate::action::Deed;
 use crate::audit::{Audit, InProgress, Role};
-use crate::deed::Deed;
 use crate::history::OpRecord;
 use crate::keys::Keys;
 use crate::oracle::{Broken, DECEIVED, Oracles, Seen, Violation, judge_linearizable};
 use crate::rng::{Dice, Purpose, Stream};
 use quorate_core::cluster::ClusterState;
-use quorate_core::id::{Epoch, Incarnation, NodeId};
+use quorate_core::types::id::{Epoch, Incarnation, NodeId};
 use quorate_traces::{FaultKind, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;

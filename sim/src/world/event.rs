@@ -3,8 +3,8 @@
 use super::network::Name;
 use crate::digest::value_hash;
 use bytes::Bytes;
-use quorate_core::effect::{ClientResponse, Outcome};
-use quorate_core::id::LogPosition;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::id::LogPosition;
 use quorate_traces::FaultRecord;
 use serde::{Deserialize, Serialize};
 

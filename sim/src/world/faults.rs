@@ -2,16 +2,16 @@
 
 use super::context::Context;
 use super::event::Event;
-use super::host::{PendingCrash, Process};
-use super::hosts::Hosts;
 use super::links;
+use super::machine::host::{PendingCrash, Process};
+use super::machine::hosts::Hosts;
 use crate::audit::InProgress;
 use crate::oracle::Seen;
 use bytes::Bytes;
 use quorate_core::Input;
-use quorate_core::id::{GroupId, LogPosition, NodeId, PartitionId};
-use quorate_core::row::{Row, RowKind, RowRange};
-use quorate_core::wal::{Disk, DiskError};
+use quorate_core::storage::wal::{Disk, DiskError};
+use quorate_core::types::id::{GroupId, LogPosition, NodeId, PartitionId};
+use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -98,9 +98,9 @@ impl Faults {
             Fault::SlowNode { n, by, .. } => hosts.all[index(n)].slow_inputs.0 += by,
             Fault::ReadFails { n, down } => {
                 hosts.crash(cx, index(n), DiskFate::KeepUnsynced, down);
-                hosts.all[index(n)].disk.arm(super::disk::Fault::ReadFails);
+                hosts.all[index(n)].disk.arm(super::machine::disk::Fault::ReadFails);
             }
-            Fault::CreateFails { n, down } => arm(hosts, index(n), super::disk::Fault::CreateFails, down),
+            Fault::CreateFails { n, down } => arm(hosts, index(n), super::machine::disk::Fault::CreateFails, down),
             Fault::Truncate { n, file, left, down } => {
                 if !hosts.is_founded() {
                     return;
@@ -117,10 +117,10 @@ impl Faults {
             }
             Fault::Pause { n, until } => hosts.pause(cx, index(n), until),
             Fault::SyncFails { n, persisted, visible, down } => {
-                arm(hosts, index(n), super::disk::Fault::SyncFails { persisted, visible }, down);
+                arm(hosts, index(n), super::machine::disk::Fault::SyncFails { persisted, visible }, down);
             }
             Fault::WriteFails { n, sectors, down } => {
-                arm(hosts, index(n), super::disk::Fault::WriteFails { sectors, error: DiskError::Io }, down);
+                arm(hosts, index(n), super::machine::disk::Fault::WriteFails { sectors, error: DiskError::Io }, down);
             }
             Fault::DiskFull { n, .. } => hosts.all[index(n)].disk.set_capacity(0),
             Fault::TreeRot { n, first, more } => {
@@ -141,8 +141,8 @@ impl Faults {
             }
             Fault::Misdirect { n, sectors, write } => {
                 let fault = match write {
-                    true => super::disk::Fault::WriteMisdirected { sectors },
-                    false => super::disk::Fault::ReadMisdirected { sectors },
+                    true => super::machine::disk::Fault::WriteMisdirected { sectors },
+                    false => super::machine::disk::Fault::ReadMisdirected { sectors },
                 };
                 harm(cx, hosts, index(n));
                 hosts.all[index(n)].disk.arm(fault);
@@ -282,7 +282,7 @@ fn crash_at(cx: &mut Context, hosts: &mut Hosts, node: usize, crash: PendingCras
     hosts.all[node].pending_crash = Some(crash);
 }
 
-fn arm(hosts: &mut Hosts, node: usize, fault: super::disk::Fault, down: u64) {
+fn arm(hosts: &mut Hosts, node: usize, fault: super::machine::disk::Fault, down: u64) {
     hosts.all[node].disk.arm(fault);
     hosts.all[node].down_after_stop = down;
 }
@@ -338,7 +338,7 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     let count @ 1.. = places.len() as u64 else { return false };
     let (segment, at) = places[back.map_or(sector % count, |back| count - 1 - back % count) as usize];
     harm(cx, hosts, node);
-    let bits = super::disk::SECTOR_BYTES * 8;
+    let bits = super::machine::disk::SECTOR_BYTES * 8;
     let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
     let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
     if host.disk.flip(segment, at * bits + bit) {

@@ -1,10 +1,10 @@
 //! What faults do to the network: which links each of them concerns, and what is switched on there.
 
-use super::hosts::Hosts;
+use super::machine::hosts::Hosts;
 use super::network::KINDS;
 use quorate_core::cluster::ClusterState;
-use quorate_core::config::Founding;
-use quorate_core::id::{Key, NodeId};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::{Key, NodeId};
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, Plan};
 

@@ -28,45 +28,35 @@
 //! | phases.rs | everything may go wrong; then everything is healed and must come to rest |
 //! | mod.rs | the loop |
 
-mod chained;
+mod bootstrap;
 mod clients;
-mod clock;
 mod context;
-pub mod disk;
+mod delivery;
 mod event;
 mod faults;
-mod founding;
-mod host;
-mod hosts;
-mod leftovers;
+mod heartbeats;
 mod links;
-mod mending;
+pub(crate) mod machine;
 pub(crate) mod network;
+mod operator;
 mod phases;
-mod post;
-mod promise;
-mod pulse;
+mod probes;
 mod queue;
+mod rollback_detection;
 mod service;
-mod storage;
-mod sums;
-mod tree;
-#[cfg(test)]
-mod tree_tests;
-mod turn;
-mod witnesses;
+mod step;
 
 pub(crate) use clients::Clients;
 pub(crate) use context::Context;
 pub(crate) use event::Event;
-pub(crate) use hosts::Hosts;
+pub(crate) use machine::hosts::Hosts;
 pub(crate) use phases::Phase;
 
 use crate::digest::Digest;
 use crate::keys::Keys;
+use bootstrap::{config_of, founding_of};
 use context::Said;
 use faults::Faults;
-use founding::{config_of, founding_of};
 use quorate_traces::{Checkpoint, Plan};
 use serde::{Deserialize, Serialize};
 use service::Service;
@@ -137,7 +127,7 @@ impl World {
         service.schedule(cx);
         (0..cx.plan.faults.len()).for_each(|fault| faults.schedule(cx, fault));
         cx.at(cx.plan.shape.phases.heal_at, 0, Event::Heal);
-        if pulse::is_troubled(&cx.plan) {
+        if heartbeats::is_troubled(&cx.plan) {
             cx.at(0, 0, Event::LookAround { count: 0 });
         }
     }
@@ -179,7 +169,7 @@ impl World {
                 running.node.check_invariants();
             }
             self.hosts.check_sums(&mut self.cx, node, look / self.hosts.len() as u64);
-            leftovers::weigh_hints(&mut self.cx, &self.hosts, node);
+            probes::garbage::weigh_hints(&mut self.cx, &self.hosts, node);
         }
         self.cx.change_priorities(self.events);
         if self.events.is_multiple_of(checkpoint_events(self.events)) && !self.unfolded {
@@ -281,10 +271,12 @@ impl World {
 mod tests {
     use super::network::{Fate, Name, kind_of};
     use super::*;
-    use crate::plan::{DrawOptions, Scenario, draw};
-    use quorate_core::id::{Boot, Epoch};
-    use quorate_core::message::{Body, IdentityMessage, Message};
-    use quorate_core::{time::WallTime, version::Hlc, wire};
+    use crate::generate::{DrawOptions, Scenario, draw};
+    use quorate_core::io::message::{Body, IdentityMessage, Message};
+    use quorate_core::io::wire;
+    use quorate_core::types::id::{Boot, Epoch};
+    use quorate_core::types::time::WallTime;
+    use quorate_core::types::version::Hlc;
 
     /// A quiet run in which the first node tells the second something every 5 ms, for ever, and each time it takes 30 ms.
     fn run_with_chatter(background: bool) -> World {

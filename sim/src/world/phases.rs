@@ -21,21 +21,21 @@
 //! others, and it is not compared.
 
 use super::clients::Clients;
-use super::clock::WALL_START;
 use super::context::Context;
 use super::event::Event;
 use super::faults::Faults;
-use super::hosts::Hosts;
-use super::leftovers;
+use super::machine::clock::WALL_START;
+use super::machine::hosts::Hosts;
+use super::probes::garbage;
 use super::service::Service;
 use crate::history::Ending;
 use crate::oracle::{Seen, Sent, node_name};
 use quorate_core::Standing;
-use quorate_core::id::{Epoch, NodeId};
-use quorate_core::keyspace::{Levels, Versions};
-use quorate_core::row::RowRange;
-use quorate_core::time::{Duration, WallTime};
-use quorate_core::version::{Hlc, Record};
+use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::keyspace::{Levels, Versions};
+use quorate_core::types::row::RowRange;
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{Hlc, Record};
 use quorate_traces::{FaultKind, LastReads, Latency, Level, Scheduler, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -434,10 +434,10 @@ fn tidy(
 ) -> Phase {
     // Whoever has left meanwhile is rightly missed, and clears nothing any more.
     let is_whole = (0..hosts.len()).all(|node| hosts.is_whole(node));
-    let Some(leftover) = leftovers::first(cx, hosts, since).filter(|_| is_whole && !cx.oracles.is_deceived()) else {
+    let Some(leftover) = garbage::first(cx, hosts, since).filter(|_| is_whole && !cx.oracles.is_deceived()) else {
         return serve(cx, clients, hosts, service, deadline.saturating_add(cx.now - since));
     };
-    if cx.now - since > REST + leftovers::gone_within(&cx.plan) {
+    if cx.now - since > REST + garbage::gone_within(&cx.plan) {
         cx.see(Seen::Stays(leftover));
     }
     Phase::Tidying { deadline, since }

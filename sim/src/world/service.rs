@@ -18,19 +18,19 @@
 //! State: what was committed, what the cluster is by that, and how far each node says to have come. A node that comes
 //! back is told from what its disk holds on: the service keeps all changes.
 
+use super::bootstrap::{MOVES_MAX, member};
 use super::clients::Clients;
 use super::context::{Context, Said};
 use super::event::Event;
-use super::founding::{MOVES_MAX, member};
-use super::hosts::Hosts;
-use super::mending::Mending;
+use super::machine::hosts::Hosts;
+use super::operator::Mending;
 use crate::history::Ending;
 use crate::oracle::Seen;
 use quorate_core::Input;
 use quorate_core::cluster::{Change, ClusterState, Home, PartitionChange, Stage, Step};
-use quorate_core::config::{Founding, Member};
-use quorate_core::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
-use quorate_core::row::RowRange;
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
+use quorate_core::types::row::RowRange;
 use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
 

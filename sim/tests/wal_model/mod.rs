@@ -6,12 +6,12 @@
 
 #![allow(dead_code, unreachable_pub, reason = "shared by several test binaries, each of which uses a part")]
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_core::wal::{
+use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, OpenError, Options, Prepare, Prepared, Recovered, SegmentId,
 };
 

@@ -4,13 +4,13 @@
 
 use super::{Decided, Peer};
 use quorate_core::cluster::{Change, ClusterRow, Entry};
-use quorate_core::config::{Config, Founding, Member};
-use quorate_core::durable::{Fact, Step, StoreOp};
-use quorate_core::id::{ClusterId, Epoch, Incarnation, LogPosition, NodeId, StoreToken, Term};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::Message;
-use quorate_core::store::{self, MapTree};
-use quorate_core::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::types::id::{ClusterId, Epoch, Incarnation, LogPosition, NodeId, StoreToken, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::io::message::Message;
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use std::collections::{BTreeMap, VecDeque};
 

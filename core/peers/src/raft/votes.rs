@@ -7,12 +7,12 @@ use super::ours::Ours;
 use super::{Peer, theirs};
 use quorate_core::Standing;
 use quorate_core::cluster::{Change, Entry};
-use quorate_core::durable::{Fact, Step, StoreOp, Vote};
-use quorate_core::id::{EntryId, Epoch, NodeId, Term};
-use quorate_core::message::{Body, ConfigLogMessage, Message};
-use quorate_core::store;
-use quorate_core::time::Duration;
-use quorate_core::version::Hlc;
+use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
+use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message};
+use quorate_core::storage::store;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Hlc;
 use raft::eraftpb::{self, HardState, MessageType};
 
 const TERMS: u64 = 3;

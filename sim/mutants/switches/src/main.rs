@@ -34,7 +34,7 @@ fn main() {
         let mut finder = Finder { text: &text, bugs: Vec::new() };
         // Tests are no part of what is judged by them; and the lists of marks decide nothing.
         let name = file.strip_prefix(source).expect("it lies there").to_string_lossy().into_owned();
-        if !name.contains("tests") && !["marks.rs", "reach.rs"].contains(&name.as_str()) {
+        if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str()) {
             finder.visit_file(&syn::parse_file(&text).expect("it compiles"));
         }
         let mut bugs = finder.bugs;

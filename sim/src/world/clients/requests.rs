@@ -1,14 +1,14 @@
 //! What an operation of a plan is to the node that is asked: its request, what it presents, whose answers it needs.
 
 use super::Clients;
-use crate::world::clock::WALL_START;
 use crate::world::context::Context;
-use quorate_core::id::{Boot, ClientId, Incarnation, OperationId};
-use quorate_core::input::{ClientRequest, Command, Lifetime};
-use quorate_core::keyspace::{Consistency, Need, Regional};
-use quorate_core::time::{Duration, WallTime};
-use quorate_core::update::{Attempt, Condition, Edit};
-use quorate_core::version::{CausalContext, Dot, Hlc, Summary, Version};
+use crate::world::machine::clock::WALL_START;
+use quorate_core::io::input::{ClientRequest, Command, Lifetime};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_core::types::keyspace::{Consistency, Need, Regional};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{CausalContext, Dot, Hlc, Summary, Version};
 use quorate_traces::{Do, Lasts, Level};
 
 impl Clients {

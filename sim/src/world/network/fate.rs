@@ -1,6 +1,6 @@
 //! What a message is called, and what becomes of it.
 
-use quorate_core::message::{Body, Kind};
+use quorate_core::io::message::{Body, Kind};
 use quorate_traces::FaultKind;
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +29,8 @@ impl Name {
     /// As traces write it.
     pub(crate) fn public(&self) -> quorate_traces::MessageName {
         quorate_traces::MessageName {
-            from: quorate_core::id::NodeId(self.from + 1),
-            to: quorate_core::id::NodeId(self.to + 1),
+            from: quorate_core::types::id::NodeId(self.from + 1),
+            to: quorate_core::types::id::NodeId(self.to + 1),
             kind: KINDS[usize::from(self.kind)].to_owned(),
             count: self.count,
         }

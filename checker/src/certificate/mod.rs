@@ -1,0 +1,454 @@
+//! Certificates: what a judge hands over so that nobody has to trust it.
+//!
+//! An `ok` carries a witness, one order of the operations that explains every answer; a `violation` carries the few
+//! operations that cannot be ordered. The verifiers here know no judge: they replay the order on a plain register, or
+//! take the few operations and try every order. They are short on purpose.
+//!
+//! A witness is valid if it contains every operation that constrains the key exactly once (those of unknown outcome
+//! may be missing), no operation stands behind one that started after its end, and each answer is what a register
+//! would have said. Linear in the length of the key.
+
+mod bag;
+mod closure;
+mod counter;
+mod final_state;
+mod lock;
+mod named;
+mod orders;
+mod record;
+mod refute;
+mod sessions;
+mod total;
+
+use bag::Bag;
+pub(crate) use record::{Due, Record};
+pub(crate) use sessions::verify_sessions;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+
+use crate::Value;
+use crate::history::{ClientId, History, Kind, Micro, OperationId, Outcome, Time, micro};
+use crate::model::ModelKind;
+use crate::model::read_groups::NONE;
+use crate::model::rules::{Identity, Role, Rules, interval, role};
+use crate::report::Anomaly;
+pub(crate) use counter::{Limits, NUMBER_MAX, gcd};
+
+/// Why a certificate is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The order names an operation that is not of this key, or names one twice.
+    #[error("operation {0} does not belong into the order, or stands in it twice")]
+    Foreign(OperationId),
+    /// The order leaves out an operation that took effect.
+    #[error("operation {0} took effect but is missing from the order")]
+    Missing(OperationId),
+    /// The order puts an operation behind one that started after its end.
+    #[error("operation {0} ended before one that stands earlier in the order started")]
+    AgainstTime(OperationId),
+    /// The register would have answered otherwise.
+    #[error("operation {0} could not have been answered so at its place in the order")]
+    Illegal(OperationId),
+    /// The operations of a counterexample can be ordered after all.
+    #[error("the operations of the counterexample can be ordered")]
+    Orderable,
+    /// A counterexample leaves out a write of a value that its operations observed.
+    #[error("operation {0} wrote a value that the counterexample observes, but is not part of it")]
+    WriterMissing(OperationId),
+    /// The record does not say of the operations of a counterexample what is claimed of them.
+    #[error("the record does not show '{0}'")]
+    NotRecorded(&'static str),
+    /// A counterexample is too large to try every order.
+    #[error("a counterexample of {0} operations is too large to verify by trying")]
+    TooLarge(usize),
+}
+
+/// One key as the verifiers see it: plain replay, nothing else.
+pub(crate) struct Key<'a> {
+    history: &'a History,
+    ids: &'a [OperationId],
+    rules: &'a Rules,
+    model: ModelKind,
+    writer_of: HashMap<&'a Value, OperationId>,
+    identity: Identity,
+    /// The elements that a counterexample is about; all, if none is named.
+    about: HashSet<&'a Value>,
+}
+
+/// What the object holds.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum State<'a> {
+    /// A value, and who wrote it.
+    Register(&'a Value, OperationId),
+    /// Those that somebody wrote.
+    Registers(BTreeMap<&'a Value, &'a Value>),
+    Text(Option<Vec<u8>>),
+    Set(BTreeSet<&'a Value>),
+    Sum(i128),
+    Queue(VecDeque<&'a Value>),
+    Bag(Bag<'a>),
+    /// Who holds it, and the last token.
+    Lock(Option<ClientId>, Option<i128>),
+}
+
+impl State<'_> {
+    /// What lies behind its pointers.
+    fn bytes(&self) -> usize {
+        match self {
+            State::Register(..) | State::Text(None) | State::Sum(_) | State::Lock(..) => 0,
+            State::Text(Some(text)) => text.len(),
+            State::Registers(held) => held.len() * size_of::<[&Value; 2]>(),
+            State::Set(items) => items.len() * size_of::<&Value>(),
+            State::Queue(items) => items.len() * size_of::<&Value>(),
+            State::Bag(bag) => bag.bytes(),
+        }
+    }
+}
+
+impl<'a> Key<'a> {
+    pub(crate) fn new(
+        history: &'a History,
+        ids: &'a [OperationId],
+        rules: &'a Rules,
+        model: ModelKind,
+        identity: Identity,
+    ) -> Self {
+        let mut writer_of = HashMap::new();
+        if identity == Identity::Version {
+            for id in ids {
+                if let (Role::Write(_) | Role::Swap(..), Some(version)) =
+                    (role(history, *id, rules), history.operation(*id).version())
+                {
+                    writer_of.insert(version, *id);
+                }
+            }
+        }
+        Key { history, ids, rules, model, writer_of, identity, about: HashSet::new() }
+    }
+
+    /// The same key with the eye on some elements alone. A set is an object for each of its elements, and a queue without
+    /// some of them is a queue: whoever has an order has one of every part too.
+    pub(crate) fn about(mut self, elements: &'a [Value]) -> Self {
+        let by_element =
+            !matches!(self.model, ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::Counter);
+        if by_element {
+            self.about = elements.iter().collect();
+        }
+        self
+    }
+
+    fn concerns(&self, element: &Value) -> bool {
+        self.about.is_empty() || self.about.contains(element)
+    }
+
+    fn initial(&self) -> State<'a> {
+        let init = &self.rules.init;
+        let all = init.items().unwrap_or_default();
+        let items = all.iter().filter(|item| self.concerns(item));
+        match self.model {
+            ModelKind::Auto | ModelKind::Register => State::Register(init, NONE),
+            ModelKind::UniqueIds | ModelKind::Kafka => State::Register(init, NONE),
+            ModelKind::MultiRegister => State::Registers(BTreeMap::new()),
+            ModelKind::Kv => State::Text(text(init)),
+            ModelKind::Set | ModelKind::SetFull | ModelKind::Broadcast => State::Set(items.collect()),
+            ModelKind::Counter => State::Sum(init.as_integer().unwrap_or(0)),
+            ModelKind::Queue => State::Queue(items.collect()),
+            ModelKind::UnorderedQueue | ModelKind::TotalQueue => State::Bag(Bag::of_each(items)),
+            ModelKind::Mutex | ModelKind::FencedLock => State::Lock(None, None),
+        }
+    }
+
+    /// Applies an operation; false if the object would not have answered so.
+    fn apply(&self, state: &mut State<'a>, id: OperationId) -> bool {
+        let operation = self.history.operation(id);
+        let value = &operation.value;
+        if self.is_nothing(id) {
+            return false;
+        }
+        match state {
+            State::Register(held, writer) => return self.apply_register(held, writer, id),
+            State::Registers(held) => return self.apply_steps(held, id),
+            State::Text(held) => match role(self.history, id, self.rules) {
+                Role::Write(new) => *held = text(new),
+                Role::Swap(expected, new) if *held == text(expected) => *held = text(new),
+                Role::Observe(seen) => return *held == text(seen),
+                Role::Differ(other) => return *held != text(other),
+                Role::Nothing if operation.kind == Kind::Append => {
+                    held.get_or_insert_default().extend(text(value).unwrap_or_default());
+                }
+                Role::Nothing | Role::Swap(..) => return false,
+            },
+            State::Set(held) => match (operation.kind, value) {
+                (Kind::Add, _) => drop(held.insert(value)),
+                (Kind::Remove, _) => drop(held.remove(value)),
+                (Kind::Read, Value::List(items) | Value::Set(items)) => return self.is_shown(held, items),
+                (Kind::Read, Value::Absent) => return held.is_empty(),
+                _ => return false,
+            },
+            State::Sum(sum) => match (operation.kind, value) {
+                (Kind::Read, Value::Absent) => return *sum == 0,
+                (Kind::Read, _) => return value.as_integer() == Some(*sum),
+                (Kind::Add, _) => match value.as_integer().and_then(|number| sum.checked_add(number)) {
+                    Some(next) => *sum = next,
+                    None => return false,
+                },
+                _ => return false,
+            },
+            State::Queue(held) => match (operation.kind, operation.outcome, value) {
+                (Kind::Enqueue, _, _) => held.push_back(value),
+                (Kind::Dequeue, Outcome::Unknown, _) => drop(held.pop_front()),
+                (Kind::Dequeue, _, Value::Absent) => return held.is_empty(),
+                (Kind::Dequeue, _, _) => return held.pop_front() == Some(value),
+                (Kind::Read, _, Value::List(items)) => {
+                    return held.iter().copied().eq(items.iter().filter(|item| self.concerns(item)));
+                }
+                (Kind::Drain, outcome, _) => {
+                    let all = std::mem::take(held);
+                    return outcome == Outcome::Unknown
+                        || *value == Value::Any
+                        || drained(value).is_some_and(|list| all.into_iter().eq(list));
+                }
+                _ => return false,
+            },
+            State::Bag(bag) => match (operation.kind, operation.outcome, value) {
+                (Kind::Enqueue, _, _) => bag.put(value),
+                (Kind::Dequeue, Outcome::Unknown, _) => bag.take_any(),
+                (Kind::Dequeue, _, Value::Absent) => return bag.is_empty(),
+                (Kind::Dequeue, _, _) => return bag.take(value),
+                (Kind::Drain, Outcome::Unknown, _) | (Kind::Drain, _, Value::Any) => *bag = Bag::of(&[]),
+                (Kind::Drain, _, _) => {
+                    let list = drained(value).unwrap_or_default();
+                    let all = list.iter().all(|item| bag.take(item)) && bag.is_empty();
+                    *bag = Bag::of(&[]);
+                    return all;
+                }
+                _ => return false,
+            },
+            State::Lock(holder, last) => match operation.kind {
+                Kind::Acquire if holder.is_some() => return false,
+                Kind::Acquire => {
+                    *holder = Some(operation.client);
+                    let is_answered = operation.outcome == Outcome::Ok && self.model == ModelKind::FencedLock;
+                    if let Some(token) = value.as_integer().filter(|_| is_answered) {
+                        return last.replace(token).is_none_or(|last| last < token);
+                    }
+                }
+                Kind::Release => return holder.take() == Some(operation.client),
+                _ => return false,
+            },
+        }
+        true
+    }
+
+    /// Does a read show what a set holds, as far as it matters? An element may be listed twice.
+    fn is_shown(&self, held: &BTreeSet<&Value>, items: &[Value]) -> bool {
+        let shown: HashSet<&Value> = items.iter().filter(|item| self.concerns(item)).collect();
+        shown.len() == held.len() && held.iter().all(|item| shown.contains(item))
+    }
+
+    fn apply_register(&self, held: &mut &'a Value, writer: &mut OperationId, id: OperationId) -> bool {
+        match role(self.history, id, self.rules) {
+            Role::Nothing => return false,
+            Role::Write(new) => (*held, *writer) = (new, id),
+            Role::Swap(expected, new) if expected == *held => (*held, *writer) = (new, id),
+            Role::Swap(..) => return false,
+            Role::Observe(seen) => return seen == *held && self.may_see(id, *writer),
+            Role::Differ(other) => return other != *held && self.may_see(id, *writer),
+        }
+        true
+    }
+
+    /// Step by step: a transaction sees what it wrote itself.
+    fn apply_steps(&self, held: &mut BTreeMap<&'a Value, &'a Value>, id: OperationId) -> bool {
+        let operation = self.history.operation(id);
+        operation.value.items().unwrap_or_default().iter().all(|step| match micro(step) {
+            Some((Micro::Write, register, value)) => {
+                held.insert(register, value);
+                true
+            }
+            Some((Micro::Read, register, value)) => {
+                let says_nothing = operation.outcome == Outcome::Unknown || *value == Value::Any;
+                says_nothing || *value == **held.get(register).unwrap_or(&&self.rules.init)
+            }
+            Some((Micro::Append, ..)) | None => false,
+        })
+    }
+
+    /// Does the operation constrain nothing under this model?
+    fn is_nothing(&self, id: OperationId) -> bool {
+        let operation = self.history.operation(id);
+        if matches!(operation.kind, Kind::Read | Kind::Write | Kind::Cas) {
+            return matches!(role(self.history, id, self.rules), Role::Nothing);
+        }
+        operation.outcome == Outcome::Fail || matches!(self.model, ModelKind::Auto | ModelKind::Register)
+    }
+
+    /// An answer that carries a version came from the write that carries the same, or, where none does, from one that
+    /// carries none.
+    fn may_see(&self, id: OperationId, writer: OperationId) -> bool {
+        let Some(version) = self.history.operation(id).version() else { return true };
+        match self.writer_of.get(version) {
+            Some(known) => *known == writer,
+            None if self.identity == Identity::Value || writer == NONE => true,
+            None => self.history.operation(writer).version().is_none(),
+        }
+    }
+
+    fn is_required(&self, id: OperationId) -> bool {
+        self.history.operation(id).outcome != Outcome::Unknown && !self.is_nothing(id)
+    }
+
+    /// Verifies a witness order against the whole key.
+    pub(crate) fn verify_order(&self, order: &[OperationId]) -> Result<(), Refusal> {
+        let mut in_order = vec![false; self.ids.len()];
+        let mut state = self.initial();
+        let mut latest_start = Time::MIN;
+        for id in order {
+            let at = self.ids.binary_search(id).map_err(|_| Refusal::Foreign(*id))?;
+            if std::mem::replace(&mut in_order[at], true) {
+                return Err(Refusal::Foreign(*id));
+            }
+            let (start, end) = interval(self.history, *id);
+            if end < latest_start {
+                return Err(Refusal::AgainstTime(*id));
+            }
+            latest_start = latest_start.max(start);
+            if !self.apply(&mut state, *id) {
+                return Err(Refusal::Illegal(*id));
+            }
+        }
+        match self.ids.iter().zip(in_order).find(|(id, in_order)| !in_order && self.is_required(**id)) {
+            Some((id, _)) => Err(Refusal::Missing(*id)),
+            None => Ok(()),
+        }
+    }
+
+    /// Verifies that some operations, on their own, already have no order, and that this says something about the
+    /// whole key: every call that they could have observed is among them.
+    pub(crate) fn verify_conflict(&self, anomaly: Anomaly, conflict: &[OperationId]) -> Result<(), Refusal> {
+        if let Some(is_recorded) = self.is_recorded(anomaly, conflict) {
+            self.are_own(conflict)?;
+            return if is_recorded { Ok(()) } else { Err(Refusal::NotRecorded(anomaly.name())) };
+        }
+        if self.model == ModelKind::TotalQueue {
+            self.are_own(conflict)?;
+            let is_shown = self.breaks_total(anomaly, conflict);
+            return if is_shown { Ok(()) } else { Err(Refusal::NotRecorded(anomaly.name())) };
+        }
+        let refutes = match self.model {
+            ModelKind::Counter => self.breaks_limits(conflict),
+            ModelKind::Queue | ModelKind::UnorderedQueue => {
+                self.shows_too_much(conflict) || conflict.first().is_some_and(|empty| self.covers(*empty))
+            }
+            ModelKind::Set | ModelKind::SetFull | ModelKind::Broadcast => self.shows_too_much(conflict),
+            ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::UniqueIds | ModelKind::Kafka => false,
+            ModelKind::TotalQueue | ModelKind::Mutex | ModelKind::FencedLock | ModelKind::MultiRegister => false,
+        };
+        if refutes {
+            return self.are_own(conflict);
+        }
+        if conflict.len() > TRIED_MAX {
+            return Err(Refusal::TooLarge(conflict.len()));
+        }
+        self.are_own(conflict)?;
+        // A failed call may be there for the story alone, and then the rest already has no order. It would only ask for
+        // more writes: one that tells what was *not* could be explained by any of them.
+        let failed = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Fail;
+        let (story, rest): (Vec<_>, Vec<_>) = conflict.iter().copied().partition(failed);
+        match self.verify_closed(&rest) {
+            Err(_) if !story.is_empty() => self.verify_closed(conflict),
+            result => result,
+        }
+    }
+
+    /// Does each operation belong to the key, and stand there once?
+    fn are_own(&self, conflict: &[OperationId]) -> Result<(), Refusal> {
+        let mut seen = HashSet::new();
+        match conflict.iter().find(|id| self.ids.binary_search(id).is_err() || !seen.insert(**id)) {
+            Some(id) => Err(Refusal::Foreign(*id)),
+            None => Ok(()),
+        }
+    }
+
+    fn verify_closed(&self, conflict: &[OperationId]) -> Result<(), Refusal> {
+        if let Some(missing) = self.missing_from(conflict) {
+            return Err(Refusal::WriterMissing(missing));
+        }
+        match self.is_orderable(conflict) {
+            Some(true) => Err(Refusal::Orderable),
+            Some(false) => Ok(()),
+            None => Err(Refusal::TooLarge(conflict.len())),
+        }
+    }
+
+    /// Tries every order of at most [`TRIED_MAX`] operations, remembering the dead ends; `None` if they are too many.
+    fn is_orderable(&self, ids: &[OperationId]) -> Option<bool> {
+        let all = ids.iter().enumerate();
+        let required: u64 = all.clone().filter(|(_, id)| self.is_required(**id)).map(|(at, _)| 1 << at).sum();
+        let (mut dead, mut held) = (HashSet::new(), 0);
+        let mut stack = vec![(0u64, self.initial())];
+        while let Some((done, state)) = stack.pop() {
+            if done & required == required {
+                return Some(true);
+            }
+            if dead.len() > DEAD_ENDS_MAX || held > HELD_BYTES_MAX {
+                return None;
+            }
+            let is_left = |(at, _): &(usize, &OperationId)| done & 1 << at == 0;
+            if !dead.insert((done, state.clone())) || self.is_lost(&state, all.clone().filter(is_left)) {
+                continue;
+            }
+            let open = all.clone().filter(|(at, _)| required & !done & 1 << at != 0);
+            let deadline = open.map(|(_, id)| interval(self.history, *id).1).min().expect("one is still open");
+            let before = stack.len();
+            for (at, id) in all.clone().filter(is_left) {
+                let mut next = state.clone();
+                if interval(self.history, *id).0 > deadline || !self.apply(&mut next, *id) {
+                    continue;
+                }
+                held += next.bytes();
+                // What only looks may as well look now: whatever order there is, it has a place here too.
+                let operation = self.history.operation(*id);
+                let only_looks = operation.kind == Kind::Read || operation.outcome == Outcome::Fail;
+                if only_looks {
+                    stack.truncate(before);
+                }
+                stack.push((done | 1 << at, next));
+                if only_looks {
+                    break;
+                }
+            }
+        }
+        Some(false)
+    }
+
+    /// Is there a text that only grows from here, and an answer still to come that does not begin with it?
+    fn is_lost<'i>(&self, state: &State<'_>, mut left: impl Iterator<Item = (usize, &'i OperationId)> + Clone) -> bool {
+        let State::Text(Some(held)) = state else { return false };
+        let hides = |id: OperationId| matches!(role(self.history, id, self.rules), Role::Write(_) | Role::Swap(..));
+        let refutes = |id: OperationId| match role(self.history, id, self.rules) {
+            Role::Observe(seen) => text(seen).is_none_or(|seen| !seen.starts_with(held)),
+            _ => false,
+        };
+        !left.clone().any(|(_, id)| hides(*id)) && left.any(|(_, id)| refutes(*id))
+    }
+}
+
+/// What a drain listed.
+fn drained(value: &Value) -> Option<&[Value]> {
+    if value.is_absent() { Some(&[]) } else { value.items() }
+}
+
+/// A value as a text that can be appended to; `None` if absent.
+fn text(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Absent => None,
+        value => Some(value.as_bytes().map_or_else(|| value.to_string().into_bytes(), <[u8]>::to_vec)),
+    }
+}
+
+/// The most operations a counterexample may have to be verified by trying every order.
+const TRIED_MAX: usize = 64;
+/// The most dead ends that are remembered while trying.
+const DEAD_ENDS_MAX: usize = 200_000;
+/// The most that all states which were tried may take beside their entries, so that large texts do not fill the memory.
+const HELD_BYTES_MAX: usize = 64 << 20;

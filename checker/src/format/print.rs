@@ -1,0 +1,78 @@
+//! Values and texts as files have them.
+
+use std::time::Duration;
+
+use crate::Value;
+use crate::format::base64::encode_base64;
+
+/// What begins an export as EDN and tells what EDN has no words for.
+pub(crate) const EDN_MARK: &str = "; quorate ";
+/// The tag of bytes in base64.
+pub(crate) const BYTES_TAG: &str = "#quorate/bytes";
+/// The tag of a byte and how often it is repeated.
+pub(crate) const FILL_TAG: &str = "#quorate/fill";
+
+/// A duration in three figures or so.
+pub(crate) fn show_took(took: Duration) -> String {
+    match took.as_millis() {
+        0..10 => format!("{:.2} ms", took.as_secs_f64() * 1e3),
+        millis @ 10..1_000 => format!("{millis} ms"),
+        _ => format!("{:.1} s", took.as_secs_f64()),
+    }
+}
+
+/// So many of something: `1 key`, `2 keys`.
+pub(crate) fn counted(count: usize, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A value as EDN, whole.
+pub(crate) fn edn(value: &Value) -> String {
+    match value {
+        Value::Absent | Value::Any => "nil".to_string(),
+        Value::Int(number) => number.to_string(),
+        Value::Token(token) => token.to_string(),
+        Value::Fill { byte, len } => format!("{FILL_TAG} [{byte} {len}]"),
+        Value::List(items) => match items.as_slice() {
+            // A form with its tag, as it was read.
+            [Value::Token(tag), inner] if tag.starts_with('#') && is_tag(tag) => format!("{tag} {}", edn(inner)),
+            items => format!("[{}]", items.iter().map(edn).collect::<Vec<String>>().join(" ")),
+        },
+        Value::Set(items) => format!("#{{{}}}", items.iter().map(edn).collect::<Vec<String>>().join(" ")),
+        Value::Map(entries) => {
+            let entry = |(name, value): &(Value, Value)| format!("{} {}", edn(name), edn(value));
+            format!("{{{}}}", entries.iter().map(entry).collect::<Vec<String>>().join(", "))
+        }
+        Value::Short(_) | Value::Long(_) => {
+            let bytes = value.as_bytes().expect("both variants are byte strings");
+            let mut text = String::new();
+            match std::str::from_utf8(bytes) {
+                Ok(shown) => put_text(shown, &mut text),
+                Err(_) => text = format!("{BYTES_TAG} \"{}\"", encode_base64(bytes)),
+            }
+            text
+        }
+    }
+}
+
+/// Is a token that begins with a sharp the tag of what follows?
+fn is_tag(token: &str) -> bool {
+    token.as_bytes().get(1).is_some_and(u8::is_ascii_alphabetic)
+}
+
+/// A text as a string of JSON, which one of EDN is too.
+pub(crate) fn put_text(text: &str, line: &mut String) {
+    line.push('"');
+    for character in text.chars() {
+        match character {
+            '"' => line.push_str("\\\""),
+            '\\' => line.push_str("\\\\"),
+            '\n' => line.push_str("\\n"),
+            '\t' => line.push_str("\\t"),
+            '\r' => line.push_str("\\r"),
+            control if control < ' ' => line.push_str(&format!("\\u{:04x}", u32::from(control))),
+            other => line.push(other),
+        }
+    }
+    line.push('"');
+}

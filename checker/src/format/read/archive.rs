@@ -1,0 +1,195 @@
+//! From the bytes of a file to text: packed files, archives, and other encodings than UTF-8.
+
+use std::io::{self, Cursor, Read};
+
+use flate2::read::{DeflateDecoder, MultiGzDecoder};
+
+use super::limits::Room;
+use super::{EndedBy, RECOGNISED_BYTES, ReadError, folder, jepsen_store, read_whole};
+
+/// A file in a file in a file: more is no history.
+const LAYERS_MAX: usize = 4;
+
+type Input<'a> = Box<dyn Read + 'a>;
+
+/// The first bytes of an input.
+pub(crate) fn peek(input: &mut Input<'_>) -> Result<Vec<u8>, ReadError> {
+    let mut begin = Vec::new();
+    input.by_ref().take(RECOGNISED_BYTES as u64).read_to_end(&mut begin)?;
+    Ok(begin)
+}
+
+/// The text behind an input. What it was packed in is said.
+pub(crate) fn unpacked<'a>(
+    mut input: Input<'a>,
+    notes: &mut Vec<String>,
+    room: &mut Room,
+) -> Result<Input<'a>, ReadError> {
+    for _ in 0..LAYERS_MAX {
+        let begin = peek(&mut input)?;
+        let form = Form::of(&begin);
+        let whole: Input<'a> = Box::new(Cursor::new(begin).chain(input));
+        let Some(form) = form else { return Ok(whole) };
+        input = match form {
+            Form::Gzip => Box::new(Unpacking { packed: MultiGzDecoder::new(whole), form: "gzip" }),
+            Form::Zstd => {
+                let decoder = ruzstd::decoding::StreamingDecoder::new(whole);
+                let decoder = decoder.map_err(|error| ReadError::at(0, format!("not read as zstd: {error}")))?;
+                Box::new(Unpacking { packed: decoder, form: "zstd" })
+            }
+            Form::Zip | Form::Tar => {
+                let (mut whole, mut bytes) = (whole, Vec::new());
+                bytes.append(&mut read_whole(&mut whole, room)?);
+                let (name, content) = if let Form::Zip = form { from_zip(&bytes, room)? } else { from_tar(&bytes)? };
+                notes.push(format!("{name} of the archive"));
+                Box::new(Cursor::new(content))
+            }
+            Form::Utf16 { little } => {
+                let mut whole = whole;
+                let bytes = read_whole(&mut whole, room)?;
+                notes.push("read as UTF-16".to_string());
+                return Ok(Box::new(Cursor::new(from_utf16(&bytes, little)?)));
+            }
+            Form::Other(name) => {
+                return Err(ReadError::at(0, format!("the file is packed as {name}: unpack it first")));
+            }
+            Form::Store => {
+                let mut whole = whole;
+                let bytes = read_whole(&mut whole, room)?;
+                return Ok(Box::new(Cursor::new(jepsen_store::events(&bytes, notes, room)?)));
+            }
+        };
+        if matches!(form, Form::Gzip | Form::Zstd) {
+            notes.push("unpacked".to_string());
+        }
+    }
+    Err(ReadError::at(0, format!("packed more than {LAYERS_MAX} times")))
+}
+
+enum Form {
+    Gzip,
+    Zstd,
+    Zip,
+    Tar,
+    Utf16 {
+        little: bool,
+    },
+    /// A whole test of Jepsen's.
+    Store,
+    Other(&'static str),
+}
+
+impl Form {
+    fn of(begin: &[u8]) -> Option<Self> {
+        const OTHERS: [(&[u8], &str); 5] = [
+            (b"BZh", "bzip2"),
+            (b"\xfd7zXZ\0", "xz"),
+            (b"\x04\x22\x4d\x18", "lz4"),
+            (b"7z\xbc\xaf\x27\x1c", "7z"),
+            (b"Rar!", "rar"),
+        ];
+        const TAR_MARK_AT: usize = 257;
+        let is_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+        Some(match begin {
+            [0x1f, 0x8b, ..] => Form::Gzip,
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Form::Zstd,
+            [b'P', b'K', 3 | 5, 4 | 6, ..] => Form::Zip,
+            [0xff, 0xfe, ..] => Form::Utf16 { little: true },
+            [0xfe, 0xff, ..] => Form::Utf16 { little: false },
+            // Without a mark: the first characters of every form are one byte wide.
+            [first, 0, second, 0, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: true },
+            [0, first, 0, second, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: false },
+            _ if jepsen_store::is_store(begin) => Form::Store,
+            _ if begin.get(TAR_MARK_AT..).is_some_and(|mark| mark.starts_with(b"ustar")) => Form::Tar,
+            _ => Form::Other(OTHERS.iter().find(|(mark, _)| begin.starts_with(mark))?.1),
+        })
+    }
+}
+
+/// What goes wrong in unpacking is the file's fault, not the disk's.
+struct Unpacking<R> {
+    packed: R,
+    form: &'static str,
+}
+
+impl<R: Read> Read for Unpacking<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let damaged = |error: io::Error| match error.kind() {
+            io::ErrorKind::Interrupted => error,
+            _ if EndedBy::of(&error).is_some() => error,
+            _ => io::Error::new(io::ErrorKind::InvalidData, format!("damaged {}: {error}", self.form)),
+        };
+        self.packed.read(into).map_err(damaged)
+    }
+}
+
+fn from_utf16(bytes: &[u8], little: bool) -> Result<Vec<u8>, ReadError> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let units = pairs.iter().map(|pair| if little { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) });
+    let mut line = 1;
+    let mut text = String::with_capacity(bytes.len() / 2);
+    for character in char::decode_utf16(units) {
+        let character = character.map_err(|_| ReadError::at(line, "half a character of UTF-16"))?;
+        line += u64::from(character == '\n');
+        text.push(character);
+    }
+    if rest.is_empty() { Ok(text.into_bytes()) } else { Err(ReadError::at(line, "UTF-16 ends within a character")) }
+}
+
+/// The history of a tar archive, and its name there.
+fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
+    const BLOCK: usize = 512;
+    let damaged = || ReadError::at(0, "damaged tar archive");
+    let field = |header: &[u8]| {
+        String::from_utf8_lossy(header.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
+    };
+    let (mut files, mut at) = (Vec::new(), 0);
+    while let Some(header) = bytes.get(at..at + BLOCK).filter(|header| header[0] != 0) {
+        let size = usize::from_str_radix(field(&header[124..136]).trim(), 8).map_err(|_| damaged())?;
+        let content = bytes.get(at + BLOCK..at + BLOCK + size).ok_or_else(damaged)?;
+        if matches!(header[156], b'0' | 0) {
+            let (prefix, name) = (field(&header[345..500]), field(&header[..100]));
+            files.push((if prefix.is_empty() { name } else { format!("{prefix}/{name}") }, content));
+        }
+        at += BLOCK + size.div_ceil(BLOCK) * BLOCK;
+    }
+    let best = folder::best_of(files.iter().map(|(name, _)| name.as_str()))?;
+    let content = files.iter().find(|(name, _)| name == best).expect("the best is one of them").1;
+    Ok((best.to_string(), content.to_vec()))
+}
+
+/// The history of a zip archive, and its name there.
+fn from_zip(bytes: &[u8], room: &mut Room) -> Result<(String, Vec<u8>), ReadError> {
+    const DIRECTORY_END: &[u8] = b"PK\x05\x06";
+    let damaged = || ReadError::at(0, "damaged zip archive");
+    let number = |at: usize, width: usize| -> Result<usize, ReadError> {
+        let digits = bytes.get(at..at + width).ok_or_else(damaged)?;
+        Ok(digits.iter().rev().fold(0, |number, digit| number << 8 | usize::from(*digit)))
+    };
+    let end = bytes.windows(4).rposition(|mark| mark == DIRECTORY_END).ok_or_else(damaged)?;
+    let (count, mut at) = (number(end + 10, 2)?, number(end + 16, 4)?);
+    let mut files = Vec::new();
+    for _ in 0..count {
+        let (method, packed, unpacked) = (number(at + 10, 2)?, number(at + 20, 4)?, number(at + 24, 4)?);
+        let (name, extra, comment) = (number(at + 28, 2)?, number(at + 30, 2)?, number(at + 32, 2)?);
+        let local = number(at + 42, 4)?;
+        let name_bytes = bytes.get(at + 46..at + 46 + name).ok_or_else(damaged)?;
+        files.push((String::from_utf8_lossy(name_bytes).into_owned(), method, packed, unpacked, local));
+        at += 46 + name + extra + comment;
+    }
+    let best = folder::best_of(files.iter().map(|file| file.0.as_str()))?.to_string();
+    let (_, method, packed, unpacked, local) = files.iter().find(|file| file.0 == best).expect("one of them");
+    let begin = local + 30 + number(local + 26, 2)? + number(local + 28, 2)?;
+    let content = bytes.get(begin..begin + packed).ok_or_else(damaged)?;
+    room.take(*unpacked, 0)?;
+    match method {
+        0 => Ok((best, content.to_vec())),
+        8 => {
+            let mut content = DeflateDecoder::new(content).take(*unpacked as u64 + 1);
+            let mut bytes = Vec::new();
+            content.read_to_end(&mut bytes).map_err(|_| damaged())?;
+            if bytes.len() == *unpacked { Ok((best, bytes)) } else { Err(damaged()) }
+        }
+        _ => Err(ReadError::at(0, "the archive is packed in a way that is not known here: unpack it first")),
+    }
+}

@@ -1,0 +1,222 @@
+//! The names of columns: which there are, where they stand, and what they tell about the rows below.
+
+use crate::format::read::ReadError;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Column {
+    Client,
+    Called,
+    Phase,
+    Key,
+    Value,
+    Answer,
+    Expected,
+    Seen,
+    Invoke,
+    Return,
+    Time,
+    Index,
+    Result,
+    Version,
+    Level,
+    Error,
+    Final,
+    Skip,
+}
+
+/// The names of each column, without case, spaces and units.
+const NAMES: [(Column, &[&str]); 17] = [
+    (
+        Column::Client,
+        &[
+            "client",
+            "process",
+            "p",
+            "clientid",
+            "processid",
+            "session",
+            "worker",
+            "workerid",
+            "thread",
+            "threadid",
+            "user",
+        ],
+    ),
+    (Column::Called, &["op", "operation", "f", "action", "command", "method", "call", "optype", "operationtype"]),
+    (Column::Phase, &["type", "event", "phase"]),
+    (Column::Key, &["key", "k", "keyname", "object", "register"]),
+    (Column::Value, &["value", "v", "to", "new", "newvalue", "argument", "arg", "input", "val", "writevalue"]),
+    (Column::Answer, &["output", "response", "answer", "returned", "readvalue"]),
+    (Column::Expected, &["from", "expected", "old", "oldvalue"]),
+    (Column::Seen, &["seen", "actual", "found"]),
+    (
+        Column::Invoke,
+        &[
+            "invoke",
+            "start",
+            "inv",
+            "begin",
+            "invoked",
+            "starttime",
+            "begintime",
+            "invoketime",
+            "started",
+            "startedat",
+            "invokedat",
+            "calltime",
+            "invocation",
+            "invocationtime",
+        ],
+    ),
+    (
+        Column::Return,
+        &[
+            "return",
+            "end",
+            "ret",
+            "finish",
+            "endtime",
+            "returntime",
+            "finishtime",
+            "stop",
+            "ended",
+            "finished",
+            "endedat",
+            "finishedat",
+            "complete",
+            "completed",
+            "completion",
+            "completetime",
+            "completiontime",
+            "responsetime",
+        ],
+    ),
+    (Column::Time, &["time", "timestamp", "ts"]),
+    (Column::Index, &["index"]),
+    (Column::Result, &["result", "outcome", "r", "status"]),
+    (Column::Version, &["version", "ver", "revision", "rev"]),
+    (Column::Level, &["level", "consistency"]),
+    (Column::Error, &["error", "err"]),
+    (Column::Final, &["final"]),
+];
+
+/// A column, and the unit that its name tells.
+pub(super) fn column(name: &str) -> Option<(Column, Option<&'static str>)> {
+    const UNITS: [&str; 4] = ["ns", "us", "ms", "s"];
+    let lower = name.trim().to_ascii_lowercase();
+    if matches!(lower.as_str(), "" | "-") {
+        return Some((Column::Skip, None));
+    }
+    let words: Vec<&str> =
+        lower.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let unit = UNITS.into_iter().find(|unit| words.len() > 1 && words.last() == Some(unit));
+    let plain = words[..words.len() - usize::from(unit.is_some())].concat();
+    let column = NAMES.iter().find(|(_, names)| names.contains(&plain.as_str()))?.0;
+    Some((column, unit))
+}
+
+/// Are there names of columns?
+pub(crate) fn is_header(text: &[u8]) -> bool {
+    header(text).is_some()
+}
+
+/// The line of the names of columns, and how many lines are before it: it is the first, but for titles that spreadsheets
+/// have above their tables.
+pub(super) fn header(text: &[u8]) -> Option<(usize, &[u8])> {
+    const TITLES_MAX: usize = 10;
+    let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+    let lines = text.split(|byte| *byte == end).map(<[u8]>::trim_ascii_end).enumerate();
+    let mut lines = lines.filter(|(_, line)| !line.is_empty() && separator_said(line).is_none());
+    let first = lines.next()?;
+    // Below a title all names must be known: it could be a row like any other.
+    let names_columns = |line: &[u8], all: bool| {
+        let line = String::from_utf8_lossy(line);
+        SEPARATORS.into_iter().any(|separator| {
+            let names = || line.split(char::from(separator)).map(|name| column(name.trim().trim_matches('"')));
+            let found: Vec<Column> = names().flatten().map(|(column, _)| column).collect();
+            let known = found.iter().filter(|column| **column != Column::Skip).count();
+            let calls = found.iter().any(|column| matches!(column, Column::Called | Column::Phase));
+            calls && if all { known > 2 && names().all(|name| name.is_some()) } else { known > 1 }
+        })
+    };
+    if names_columns(first.1, false) {
+        return Some(first);
+    }
+    lines.take(TITLES_MAX).find(|(_, line)| names_columns(line, true))
+}
+
+pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
+
+/// The line that tells a spreadsheet what stands between fields.
+pub(super) fn separator_said(line: &[u8]) -> Option<u8> {
+    match line.trim_ascii() {
+        [b's', b'e', b'p', b'=', separator] => Some(*separator),
+        _ => None,
+    }
+}
+
+/// The columns of a file and how its rows are cut.
+pub(super) struct Table {
+    pub(super) columns: Vec<Column>,
+    pub(super) names: Vec<String>,
+    pub(super) unit: Option<&'static str>,
+    /// Between whole numbers and their parts stands a comma.
+    pub(super) comma: bool,
+    /// Columns that nobody knows.
+    pub(super) passed_over: Vec<String>,
+}
+
+impl Table {
+    pub(super) fn new(names: Vec<String>, separator: u8, named_at: u64) -> Result<Self, ReadError> {
+        let has = |wanted: Column| names.iter().any(|name| column(name).is_some_and(|(column, _)| column == wanted));
+        let mut passed_over = Vec::new();
+        let is_whole = [Column::Client, Column::Called, Column::Key, Column::Value].into_iter().all(has)
+            && (has(Column::Phase) || [Column::Invoke, Column::Return, Column::Result].into_iter().all(has));
+        let of = |name: &String| {
+            if is_whole && column(name).is_none() {
+                passed_over.push(name.trim().to_string());
+                return Ok((Column::Skip, None));
+            }
+            column(name).ok_or_else(|| {
+                let reason =
+                    format!("unknown column \"{}\" (--columns names them, - for those to pass over)", name.trim());
+                ReadError::at(named_at, reason)
+            })
+        };
+        let known: Vec<(Column, Option<&'static str>)> = names.iter().map(of).collect::<Result<_, _>>()?;
+        let mut columns: Vec<Column> = known.iter().map(|(column, _)| *column).collect();
+        // What stands alone under the name of a type is the call.
+        if !columns.contains(&Column::Called)
+            && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
+        {
+            columns[at] = Column::Called;
+        }
+        // Beside both ends of a call, ok and fail are how it ended.
+        if columns.contains(&Column::Invoke)
+            && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
+        {
+            columns[at] = Column::Result;
+        }
+        for (at, column) in columns.iter().enumerate() {
+            if *column != Column::Skip && columns[..at].contains(column) {
+                return Err(ReadError::at(named_at, format!("the column \"{}\" is there twice", names[at].trim())));
+            }
+        }
+        let is_time = |column: Column| matches!(column, Column::Invoke | Column::Return | Column::Time);
+        let mut units: Vec<_> = known.iter().filter(|(column, _)| is_time(*column)).map(|(_, unit)| *unit).collect();
+        units.dedup();
+        match units.as_slice() {
+            [] => Ok(Table { columns, names, unit: None, comma: separator != b',', passed_over }),
+            [unit] => Ok(Table { columns, names, unit: *unit, comma: separator != b',', passed_over }),
+            _ => Err(ReadError::at(named_at, "times of different units")),
+        }
+    }
+
+    pub(super) fn has(&self, column: Column) -> bool {
+        self.columns.contains(&column)
+    }
+
+    pub(super) fn is_events(&self) -> bool {
+        self.has(Column::Phase) && !self.has(Column::Invoke)
+    }
+}

@@ -1,0 +1,121 @@
+//! Rows are cut into fields: quotes, separators, ends of lines.
+
+use super::columns::{SEPARATORS, column, header};
+use crate::Value;
+use crate::format::read::ReadError;
+use crate::history::value::plain_decimal;
+
+pub(super) struct Field {
+    pub(super) text: String,
+    pub(super) quoted: bool,
+}
+
+impl Field {
+    pub(super) fn value(&self) -> Value {
+        let text = &self.text;
+        if self.quoted {
+            return Value::text(text);
+        }
+        if text.is_empty() {
+            return Value::Absent;
+        }
+        let plain = plain_decimal(text);
+        match plain.strip_suffix(".0").unwrap_or(&plain).parse() {
+            Ok(number) => Value::Int(number),
+            Err(_) => Value::text(text),
+        }
+    }
+}
+
+pub(super) struct Rows<'a> {
+    bytes: &'a [u8],
+    at: usize,
+    pub(super) line: u64,
+    pub(super) separator: u8,
+}
+
+impl<'a> Rows<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Rows { bytes, at: 0, line: 1, separator: b',' }
+    }
+
+    /// What stands between the fields of the first row: whatever makes most names of columns, or most fields.
+    pub(super) fn guessed(&self, columns: Option<&str>) -> u8 {
+        let first = self.bytes.split(|byte| matches!(byte, b'\n' | b'\r')).find(|line| !line.trim_ascii().is_empty());
+        let named = header(self.bytes).filter(|_| columns.is_none()).map(|(_, line)| line).or(first);
+        let first = String::from_utf8_lossy(named.unwrap_or_default());
+        let good = |separator: &u8| {
+            let fields = first.split(char::from(*separator));
+            match columns {
+                Some(_) => fields.count(),
+                None => fields.filter(|name| column(name.trim().trim_matches('"')).is_some()).count(),
+            }
+        };
+        SEPARATORS.into_iter().rev().max_by_key(good).unwrap_or(b',')
+    }
+
+    pub(super) fn next_row(&mut self) -> Result<Option<Vec<Field>>, ReadError> {
+        if self.at >= self.bytes.len() {
+            return Ok(None);
+        }
+        let begin = self.line;
+        let mut fields = Vec::new();
+        loop {
+            let number = fields.len() + 1;
+            let wrong = |reason| ReadError::at(begin, format!("{reason} (field {number})"));
+            let (field, last) = self.field().map_err(wrong)?;
+            fields.push(field);
+            if last {
+                return Ok(Some(fields));
+            }
+        }
+    }
+
+    /// One field, and whether it ends its row.
+    fn field(&mut self) -> Result<(Field, bool), String> {
+        let mut bytes = Vec::new();
+        while self.bytes.get(self.at) == Some(&b' ') {
+            self.at += 1;
+        }
+        let quoted = self.bytes.get(self.at) == Some(&b'"');
+        if quoted {
+            self.at += 1;
+            loop {
+                let byte = *self.bytes.get(self.at).ok_or("a quoted field is not closed")?;
+                self.at += 1;
+                match byte {
+                    b'"' if self.bytes.get(self.at) == Some(&b'"') => {
+                        bytes.push(b'"');
+                        self.at += 1;
+                    }
+                    b'"' => break,
+                    byte => {
+                        self.line += u64::from(byte == b'\n');
+                        bytes.push(byte);
+                    }
+                }
+            }
+        }
+        loop {
+            let byte = self.bytes.get(self.at).copied();
+            self.at += 1;
+            let last = match byte {
+                Some(byte) if byte == self.separator => false,
+                Some(b'\r') if matches!(self.bytes.get(self.at), None | Some(b'\n')) => continue,
+                Some(b'\n') | None => true,
+                Some(b' ') if quoted => continue,
+                Some(_) if quoted => return Err("something follows a quoted field".to_string()),
+                Some(byte) => {
+                    bytes.push(byte);
+                    continue;
+                }
+            };
+            self.line += u64::from(last);
+            let mut text = String::from_utf8(bytes).map_err(|_| "a field is not UTF-8".to_string())?;
+            if !quoted {
+                text.truncate(text.trim_end().len());
+            }
+            return Ok((Field { text, quoted }, last));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! One row as an operation or an event.
+
+use super::columns::{Column, Table};
+use super::fields::Field;
+use crate::Value;
+use crate::format::read::clock_time::Moment;
+use crate::format::read::events::{Event, More, Phase};
+use crate::history::{Kind, Level, Operation, Outcome};
+
+pub(super) struct Row<'a> {
+    pub(super) table: &'a Table,
+    pub(super) fields: &'a [Field],
+}
+
+impl<'a> Row<'a> {
+    fn field(&self, wanted: Column) -> Option<&'a Field> {
+        self.table.columns.iter().position(|column| *column == wanted).map(|at| &self.fields[at])
+    }
+
+    pub(super) fn text(&self, wanted: Column) -> &'a str {
+        self.field(wanted).map_or("", |field| field.text.as_str())
+    }
+
+    fn value(&self, wanted: Column) -> Value {
+        self.field(wanted).map_or(Value::Absent, Field::value)
+    }
+
+    fn is_given(&self, wanted: Column) -> bool {
+        self.field(wanted).is_some_and(|field| field.quoted || !field.text.is_empty())
+    }
+
+    /// The reason, with the name of the column that is at fault.
+    fn wrong(&self, at: Column, reason: &str) -> String {
+        let name = self.table.columns.iter().position(|column| *column == at).map(|at| self.table.names[at].trim());
+        format!("{reason} (column {})", name.unwrap_or("?"))
+    }
+
+    fn time(&self, wanted: Column) -> Result<Option<Moment>, String> {
+        match self.text(wanted) {
+            "" => Ok(None),
+            text => match Moment::read(text, self.table.comma) {
+                Some(moment) => Ok(Some(moment)),
+                None => Err(self.wrong(wanted, &format!("\"{text}\" is no time"))),
+            },
+        }
+    }
+
+    fn kind(&self) -> Result<Kind, String> {
+        let called = self.text(Column::Called).trim_start_matches(':');
+        let plain: String = called.to_ascii_lowercase().chars().filter(|letter| letter.is_alphanumeric()).collect();
+        let kind = match plain.as_str() {
+            "r" => Some(Kind::Read),
+            "w" => Some(Kind::Write),
+            "compareandset" | "compareandswap" => Some(Kind::Cas),
+            "increment" => Some(Kind::Add),
+            plain => Kind::from_name(plain.as_bytes()),
+        };
+        let kind = kind.ok_or_else(|| self.wrong(Column::Called, &format!("unknown operation \"{called}\"")))?;
+        let tells_value = self.table.has(Column::Value) || self.table.has(Column::Answer);
+        if !tells_value && (kind == Kind::Read || !kind.needs_no_value()) {
+            return Err("there is no column \"value\"".to_string());
+        }
+        Ok(kind)
+    }
+
+    fn outcome(&self, has_ended: bool) -> Result<Outcome, String> {
+        Ok(match self.text(Column::Result).trim_start_matches(':').to_ascii_lowercase().as_str() {
+            "" if has_ended => Outcome::Ok,
+            "" | "info" | "unknown" | "timeout" | "timed out" | "indeterminate" => Outcome::Unknown,
+            "ok" | "success" | "succeeded" | "true" => Outcome::Ok,
+            "fail" | "failed" => Outcome::Fail,
+            other => return Err(self.wrong(Column::Result, &format!("unknown result \"{other}\""))),
+        })
+    }
+
+    /// The value of the call as a whole, where one column names it and another what came back.
+    fn value_of(&self, kind: Kind) -> Value {
+        let answers = kind.learns_its_value() && self.table.has(Column::Answer);
+        self.value(if answers { Column::Answer } else { Column::Value })
+    }
+
+    /// One operation, its times still as they are written.
+    pub(super) fn operation(
+        &self,
+        client: crate::ClientId,
+        key: crate::KeyId,
+    ) -> Result<(Operation, (Moment, Option<Moment>)), String> {
+        let kind = self.kind()?;
+        let invoke = self
+            .time(Column::Invoke)?
+            .ok_or_else(|| self.wrong(Column::Invoke, "the time of invocation is missing"))?;
+        let ret = self.time(Column::Return)?;
+        let outcome = self.outcome(ret.is_some())?;
+        if outcome != Outcome::Unknown && ret.is_none() {
+            return Err(self.wrong(Column::Return, "an operation has ended but has no time of return"));
+        }
+        let mut operation = Operation::new(client, key, kind, self.value_of(kind), 0, 0);
+        operation.outcome = outcome;
+        if kind == Kind::Cas {
+            if !self.table.has(Column::Expected) {
+                return Err("a cas needs the column \"from\" too".to_string());
+            }
+            operation.set_expected(self.value(Column::Expected));
+        }
+        if self.is_given(Column::Seen) {
+            operation.set_seen(Some(self.value(Column::Seen)));
+        }
+        if self.is_given(Column::Version) {
+            operation.set_version(Some(self.value(Column::Version)));
+        }
+        if self.is_given(Column::Error) {
+            operation.set_error(Some(self.text(Column::Error)));
+        }
+        operation.level = self.level()?;
+        operation.is_final = self.text(Column::Final).eq_ignore_ascii_case("true");
+        Ok((operation, (invoke, ret)))
+    }
+
+    fn level(&self) -> Result<Level, String> {
+        let level = self.text(Column::Level);
+        Level::from_name(level).ok_or_else(|| self.wrong(Column::Level, &format!("unknown level \"{level}\"")))
+    }
+
+    /// One event and its time; `None` for those of the nemesis.
+    pub(super) fn event(&self, line: u64) -> Result<Option<(Event<'static>, Option<Moment>)>, String> {
+        let client = self.text(Column::Client);
+        if client.trim_start_matches(':') == "nemesis" {
+            return Ok(None);
+        }
+        if client.is_empty() {
+            return Err(self.wrong(Column::Client, "the process is missing"));
+        }
+        let phase = self.text(Column::Phase).trim_start_matches(':').to_ascii_lowercase();
+        let phase = Phase::from_name(&phase)
+            .ok_or_else(|| self.wrong(Column::Phase, &format!("unknown type of event \"{phase}\"")))?;
+        let kind = self.kind()?;
+        let mut value = match phase {
+            Phase::Invoke => self.value(Column::Value),
+            Phase::Ended(_) => self.value_of(kind),
+        };
+        if kind == Kind::Cas && self.table.has(Column::Expected) && self.is_given(Column::Expected) {
+            value = Value::list(vec![self.value(Column::Expected), value]);
+        }
+        let given = |column| self.is_given(column).then(|| self.value(column));
+        let more = More {
+            key: self.table.has(Column::Key).then(|| self.text(Column::Key).to_string().into()),
+            error: self.is_given(Column::Error).then(|| self.text(Column::Error).to_string()),
+            version: given(Column::Version),
+            seen: given(Column::Seen),
+            level: self.level()?,
+            client: None,
+        };
+        let index = match self.value(Column::Index) {
+            Value::Int(index) => Some(index),
+            _ => None,
+        };
+        let event = Event {
+            line,
+            client: client.to_string().into(),
+            phase,
+            kind,
+            is_final: self.text(Column::Final).eq_ignore_ascii_case("true"),
+            value,
+            time: None,
+            index,
+            more: Some(Box::new(more)),
+        };
+        Ok(Some((event, self.time(Column::Time)?)))
+    }
+}

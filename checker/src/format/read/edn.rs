@@ -1,0 +1,591 @@
+//! A reader of EDN, as its specification and Clojure's printer have it.
+//!
+//! Nil, booleans, numbers of all spellings, strings, characters, symbols, keywords, lists, vectors, sets, maps, maps with
+//! a common namespace (`#:ns{..}`), comments, discards (`#_`), metadata (`^{..}`), regular expressions (`#".."`),
+//! symbolic values (`##NaN`) and tags. The tag of a map is passed over (`#jepsen.history.Op{..}`), any other tag is part
+//! of the value (`#inst ".."`). Nesting is bounded. Texts and names stay where they are in the input, unless something in
+//! them is escaped.
+
+use std::borrow::Cow;
+
+use super::ReadError;
+use crate::Value;
+use crate::format::base64::decode_base64;
+use crate::format::print::{BYTES_TAG, FILL_TAG};
+use crate::history::value::plain_decimal;
+
+/// One EDN form.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Edn<'a> {
+    Nil,
+    Int(i64),
+    Text(Cow<'a, str>),
+    /// Without its colon.
+    Keyword(Cow<'a, str>),
+    /// Anything else that is one token: symbols, other numbers, booleans, characters.
+    Token(&'a str),
+    /// Lists and vectors.
+    Many(Vec<Edn<'a>>),
+    /// Its elements are distinct.
+    Set(Vec<Edn<'a>>),
+    /// Its names are distinct.
+    Map(Vec<(Edn<'a>, Edn<'a>)>),
+    /// A tag with its sharp, and what it stands before.
+    Tagged(&'a str, Box<Edn<'a>>),
+}
+
+/// Deeper nesting is refused.
+const DEPTH_MAX: usize = 64;
+/// An event of Jepsen's has about so many fields.
+const PAIRS_USUAL: usize = 8;
+
+/// The bytes that end a token.
+const ENDS: [bool; 256] = {
+    let (mut ends, stops) = ([false; 256], b" \t\r\n\x0b\x0c\x1a\x1c\x1d\x1e\x1f,;\"()[]{}\\");
+    let mut at = 0;
+    while at < stops.len() {
+        ends[stops[at] as usize] = true;
+        at += 1;
+    }
+    ends
+};
+
+/// What editors leave between forms beside the usual: hard spaces, marks of byte order, separators of lines, spaces of no
+/// width.
+const ODD_SPACES: [&[u8]; 5] = [b"\xc2\xa0", b"\xef\xbb\xbf", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
+
+impl<'a> Edn<'a> {
+    /// As a value of a history.
+    pub(crate) fn value(&self) -> Value {
+        match self {
+            Edn::Nil => Value::Absent,
+            Edn::Int(number) => Value::Int(*number),
+            Edn::Text(text) => Value::text(text),
+            Edn::Keyword(name) => Value::token(&format!(":{name}")),
+            Edn::Token(token) => token_value(token),
+            Edn::Many(items) => Value::list(items.iter().map(Edn::value).collect()),
+            Edn::Set(items) => Value::set(items.iter().map(Edn::value).collect()).expect("distinct as read"),
+            Edn::Map(pairs) => {
+                let pairs = pairs.iter().map(|(name, value)| (name.value(), value.value()));
+                Value::map(pairs.collect()).expect("distinct as read")
+            }
+            Edn::Tagged(tag, inner) => tagged_value(tag, inner.value()),
+        }
+    }
+
+    /// The text, keyword or symbol that names a call, a type, a field.
+    pub(crate) fn word(&self) -> Option<&str> {
+        match self {
+            Edn::Text(text) => Some(text),
+            Edn::Keyword(name) => Some(name),
+            Edn::Token(token) => Some(token),
+            _ => None,
+        }
+    }
+}
+
+/// A token as a value: numbers that are equal are equal values, however they are spelled.
+fn token_value(token: &str) -> Value {
+    match number(token) {
+        Some(number) => Value::integer(number),
+        None => Value::token(&plain_decimal(token)),
+    }
+}
+
+/// The value of a tagged form. Bytes that are no text have a tag of their own.
+fn tagged_value(tag: &str, inner: Value) -> Value {
+    match (tag, &inner) {
+        (BYTES_TAG, text) => {
+            let bytes = text.as_bytes().and_then(|text| decode_base64(text).ok());
+            bytes.map_or(inner, |bytes| Value::bytes(&bytes))
+        }
+        (FILL_TAG, Value::List(both)) => match both.as_slice() {
+            [Value::Int(byte @ 0..=255), Value::Int(len @ 0..=0xffff_ffff)] => {
+                Value::Fill { byte: *byte as u8, len: *len as u32 }
+            }
+            _ => inner,
+        },
+        // What follows is no text any more, so no plain value equals it.
+        _ => Value::list(vec![Value::token(tag), inner]),
+    }
+}
+
+/// An integer in any of Clojure's spellings: `7`, `+7`, `7N`, `0x7`, `07`, `8r7`.
+fn number(token: &str) -> Option<i128> {
+    let digits = token.strip_suffix('N').unwrap_or(token);
+    let (negative, digits) = match digits.as_bytes().first()? {
+        b'-' => (true, &digits[1..]),
+        b'+' => (false, &digits[1..]),
+        _ => (false, digits),
+    };
+    if !digits.as_bytes().first()?.is_ascii_digit() {
+        return None;
+    }
+    let of_radix = |radix, digits| i128::from_str_radix(digits, radix).ok();
+    let number = if let Some(digits) = digits.strip_prefix("0x").or(digits.strip_prefix("0X")) {
+        of_radix(16, digits)
+    } else if let Some((radix, digits)) = digits.split_once(['r', 'R']) {
+        radix.parse().ok().filter(|radix| (2..=36).contains(radix)).and_then(|radix| of_radix(radix, digits))
+    } else if digits.len() > 1 && digits.starts_with('0') {
+        of_radix(8, digits)
+    } else {
+        digits.parse().ok()
+    }?;
+    Some(if negative { -number } else { number })
+}
+
+/// Where in the input something is wrong, and what.
+type Wrong = (usize, String);
+type Read<T> = Result<T, Wrong>;
+
+/// Reads form after form and keeps count of lines.
+pub(crate) struct Reader<'a> {
+    bytes: &'a [u8],
+    at: usize,
+    counted: usize,
+    lines: u64,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        Reader { bytes, at: 0, counted: 0, lines: 1 }
+    }
+
+    /// Reads one line of a file, from this byte of it on.
+    pub(crate) fn of_line(line: &'a [u8], at: usize, number: u64) -> Self {
+        Reader { bytes: line, at, counted: 0, lines: number }
+    }
+
+    /// The line of the next byte, counted from 1.
+    pub(crate) fn line(&mut self) -> u64 {
+        let passed = &self.bytes[self.counted..self.at];
+        self.lines += passed.iter().filter(|byte| **byte == b'\n').count() as u64;
+        self.counted = self.at;
+        self.lines
+    }
+
+    /// Something is wrong, with its line and column. Nothing is read after that.
+    fn placed(&mut self, (at, reason): Wrong) -> ReadError {
+        let at = at.min(self.bytes.len());
+        let before = &self.bytes[..at];
+        let line = if at >= self.counted {
+            self.at = at;
+            self.line()
+        } else {
+            // Only an opening bracket or quote lies behind what was counted already, and rarely.
+            self.lines - self.bytes[at..self.counted].iter().filter(|byte| **byte == b'\n').count() as u64
+        };
+        let begin = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let is_first = |byte: &&u8| **byte & 0xc0 != 0x80;
+        let column = before[begin..].iter().filter(is_first).count() + 1;
+        ReadError::at(line, format!("{reason} (column {column})"))
+    }
+
+    /// Passes over space and comments; the next byte, or `None` at the end.
+    pub(crate) fn next_byte(&mut self) -> Option<u8> {
+        loop {
+            match self.bytes.get(self.at)? {
+                b' ' | b'\t' | b'\r' | b'\n' | b',' | 0x0b | 0x0c | 0x1a | 0x1c..=0x1f => self.at += 1,
+                b';' => self.pass_line(),
+                // As in `#!/usr/bin/env`.
+                b'#' if self.bytes.get(self.at + 1) == Some(&b'!') => self.pass_line(),
+                byte @ (0xc2 | 0xe2 | 0xef) => {
+                    let rest = &self.bytes[self.at..];
+                    match ODD_SPACES.iter().find(|space| rest.starts_with(space)) {
+                        Some(space) => self.at += space.len(),
+                        None => return Some(*byte),
+                    }
+                }
+                byte => return Some(*byte),
+            }
+        }
+    }
+
+    fn pass_line(&mut self) {
+        let rest = &self.bytes[self.at..];
+        self.at += rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
+    }
+
+    /// What is left of the input.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        &self.bytes[self.at..]
+    }
+
+    /// The next form, or `None` at the end of the input.
+    pub(crate) fn form(&mut self) -> Result<Option<Edn<'a>>, ReadError> {
+        self.nested(0).map_err(|wrong| self.placed(wrong))
+    }
+
+    /// The next form of a collection, or `None` behind its end.
+    pub(crate) fn item_of(&mut self, close: u8, opened: usize) -> Result<Option<Edn<'a>>, ReadError> {
+        self.item(close, opened, 0).map_err(|wrong| self.placed(wrong))
+    }
+
+    /// Passes over an opening bracket; its place.
+    pub(crate) fn open(&mut self) -> usize {
+        self.at += 1;
+        self.at - 1
+    }
+
+    fn nested(&mut self, depth: usize) -> Read<Option<Edn<'a>>> {
+        let Some(byte) = self.next_byte() else { return Ok(None) };
+        if depth > DEPTH_MAX {
+            return Err((self.at, format!("forms are nested deeper than {DEPTH_MAX}")));
+        }
+        Ok(Some(match byte {
+            b'"' => Edn::Text(self.text()?),
+            b'(' => Edn::Many(self.many(b')', depth)?),
+            b'[' => Edn::Many(self.many(b']', depth)?),
+            b'{' => Edn::Map(self.map(None, depth)?),
+            b'#' => return self.dispatched(depth),
+            b'\\' => Edn::Token(self.character()?),
+            b'^' => {
+                self.at += 1;
+                self.needed(depth, "metadata without what it is about")?;
+                return self.needed(depth, "metadata without what it is about").map(Some);
+            }
+            b')' | b']' | b'}' => return Err((self.at, format!("'{}' closes nothing", char::from(byte)))),
+            _ => self.atom()?,
+        }))
+    }
+
+    /// The next form, which must be there.
+    fn needed(&mut self, depth: usize, missing: &str) -> Read<Edn<'a>> {
+        let at = self.at;
+        self.nested(depth + 1)?.ok_or_else(|| (at, missing.to_string()))
+    }
+
+    /// What begins with a sharp.
+    fn dispatched(&mut self, depth: usize) -> Read<Option<Edn<'a>>> {
+        let begin = self.at;
+        self.at += 1;
+        match self.bytes.get(self.at) {
+            Some(b'{') => Ok(Some(Edn::Set(self.set(depth)?))),
+            Some(b'_') => {
+                self.at += 1;
+                self.needed(depth, "nothing to discard after #_")?;
+                self.nested(depth + 1)
+            }
+            Some(b'^') => self.nested(depth + 1),
+            Some(b'"') => {
+                self.text_end()?;
+                Ok(Some(Edn::Token(self.slice(begin)?)))
+            }
+            Some(b'<') => {
+                self.unreadable(begin)?;
+                Ok(Some(Edn::Token(self.slice(begin)?)))
+            }
+            Some(b'#' | b'\'') => {
+                self.at += 1;
+                self.token()?;
+                Ok(Some(Edn::Token(self.slice(begin)?)))
+            }
+            Some(b':') => {
+                self.at += 1;
+                let namespace = self.token()?;
+                match self.next_byte() {
+                    Some(b'{') => Ok(Some(Edn::Map(self.map(Some(namespace), depth)?))),
+                    _ => Err((begin, "a namespace without its map".to_string())),
+                }
+            }
+            _ => {
+                if self.token()?.is_empty() {
+                    return Err((begin, "'#' begins nothing".to_string()));
+                }
+                let tag = self.slice(begin)?;
+                let inner = self.needed(depth, "nothing after a tag")?;
+                Ok(Some(if matches!(inner, Edn::Map(_)) { inner } else { Edn::Tagged(tag, Box::new(inner)) }))
+            }
+        }
+    }
+
+    /// The input from there to here.
+    fn slice(&self, begin: usize) -> Read<&'a str> {
+        std::str::from_utf8(&self.bytes[begin..self.at]).map_err(|_| (begin, "not UTF-8".to_string()))
+    }
+
+    /// `#<Object ..>`, as old printers wrote what cannot be read back: to the angle that closes it.
+    fn unreadable(&mut self, begin: usize) -> Read<()> {
+        let mut open = 0;
+        while let Some(byte) = self.bytes.get(self.at) {
+            self.at += 1;
+            match byte {
+                b'<' => open += 1,
+                b'>' if open == 1 => return Ok(()),
+                b'>' => open -= 1,
+                _ => {}
+            }
+        }
+        Err((begin, "'#<' is not closed".to_string()))
+    }
+
+    fn set(&mut self, depth: usize) -> Read<Vec<Edn<'a>>> {
+        let begin = self.at;
+        let items = self.many(b'}', depth)?;
+        match Value::set(items.iter().map(Edn::value).collect()) {
+            Some(_) => Ok(items),
+            None => Err((begin, "a set has one element twice".to_string())),
+        }
+    }
+
+    fn map(&mut self, namespace: Option<&str>, depth: usize) -> Read<Vec<(Edn<'a>, Edn<'a>)>> {
+        let begin = self.at;
+        let mut pairs = Vec::with_capacity(PAIRS_USUAL);
+        self.at += 1;
+        while let Some(name) = self.item(b'}', begin, depth)? {
+            let value = self.item(b'}', begin, depth)?.ok_or((begin, "a map has a key without a value".to_string()))?;
+            let name = match (name, namespace) {
+                (Edn::Keyword(name), Some(_)) if name.starts_with("_/") => Edn::Keyword(name[2..].to_string().into()),
+                (Edn::Keyword(name), Some(space)) if !name.contains('/') => {
+                    Edn::Keyword(format!("{space}/{name}").into())
+                }
+                (name, _) => name,
+            };
+            pairs.push((name, value));
+        }
+        if has_one_twice(&pairs) {
+            return Err((begin, "a map has one key twice".to_string()));
+        }
+        Ok(pairs)
+    }
+
+    fn many(&mut self, close: u8, depth: usize) -> Read<Vec<Edn<'a>>> {
+        let begin = self.at;
+        self.at += 1;
+        let mut items = Vec::new();
+        while let Some(item) = self.item(close, begin, depth)? {
+            items.push(item);
+        }
+        Ok(items)
+    }
+
+    /// The next form of a collection that was opened there, or `None` behind its end.
+    fn item(&mut self, close: u8, opened: usize, depth: usize) -> Read<Option<Edn<'a>>> {
+        loop {
+            match self.next_byte() {
+                None => return Err((opened, format!("'{}' is missing at the end", char::from(close)))),
+                Some(byte) if byte == close => {
+                    self.at += 1;
+                    return Ok(None);
+                }
+                Some(b'#') if self.bytes.get(self.at + 1) == Some(&b'_') => {
+                    self.at += 2;
+                    self.needed(depth, "nothing to discard after #_")?;
+                }
+                Some(_) => return self.nested(depth + 1),
+            }
+        }
+    }
+
+    fn token(&mut self) -> Read<&'a str> {
+        let rest = &self.bytes[self.at..];
+        let length = rest.iter().position(|byte| ENDS[usize::from(*byte)]).unwrap_or(rest.len());
+        let token = std::str::from_utf8(&rest[..length]).map_err(|_| (self.at, "not UTF-8".to_string()))?;
+        self.at += length;
+        Ok(token)
+    }
+
+    /// `\a`, `\newline`, `\(`: one character of any kind, and the rest of a name.
+    fn character(&mut self) -> Read<&'a str> {
+        let begin = self.at;
+        self.at += 1;
+        let first = *self.bytes.get(self.at).ok_or((begin, "a character is missing after '\\'".to_string()))?;
+        self.at += match first {
+            0..0x80 => 1,
+            0x80..0xe0 => 2,
+            0xe0..0xf0 => 3,
+            _ => 4,
+        };
+        self.at = self.at.min(self.bytes.len());
+        self.token()?;
+        self.slice(begin)
+    }
+
+    fn atom(&mut self) -> Read<Edn<'a>> {
+        let begin = self.at;
+        let token = self.token()?;
+        if let Some(name) = token.strip_prefix(':') {
+            return match name {
+                "" => Err((begin, "':' names nothing".to_string())),
+                name => Ok(Edn::Keyword(name.into())),
+            };
+        }
+        match token {
+            "" => Err((begin, "a character that begins no form".to_string())),
+            "nil" => Ok(Edn::Nil),
+            _ => Ok(match number(token).map(i64::try_from) {
+                Some(Ok(number)) => Edn::Int(number),
+                _ => Edn::Token(token),
+            }),
+        }
+    }
+
+    /// Passes over a text whose quote is next, escapes left as they are.
+    fn text_end(&mut self) -> Read<()> {
+        let begin = self.at;
+        self.at += 1;
+        loop {
+            match self.bytes.get(self.at) {
+                None => return Err((begin, "a string is not closed".to_string())),
+                Some(b'"') => {
+                    self.at += 1;
+                    return Ok(());
+                }
+                Some(b'\\') => self.at += 2,
+                Some(_) => self.at += 1,
+            }
+        }
+    }
+
+    fn text(&mut self) -> Read<Cow<'a, str>> {
+        let begin = self.at;
+        self.text_end()?;
+        let inside = &self.bytes[begin + 1..self.at - 1];
+        let text = std::str::from_utf8(inside).map_err(|_| (begin, "a string is not UTF-8".to_string()))?;
+        if !text.contains('\\') {
+            return Ok(Cow::Borrowed(text));
+        }
+        unescaped(text).map(Cow::Owned).map_err(|(at, reason)| (begin + 1 + at, reason.to_string()))
+    }
+}
+
+/// Is some name there twice? Names of events are words, and few.
+fn has_one_twice(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
+    const COMPARED_MAX: usize = 24;
+    if pairs.len() <= COMPARED_MAX && pairs.iter().all(|(name, _)| matches!(name, Edn::Keyword(_))) {
+        return pairs.iter().enumerate().any(|(at, (name, _))| pairs[..at].iter().any(|(other, _)| other == name));
+    }
+    Value::set(pairs.iter().map(|(name, _)| name.value()).collect()).is_none()
+}
+
+/// The text behind escapes; what is wrong with it, and where.
+fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
+    const BAD: &str = "a bad \\u escape";
+    let mut shown = String::with_capacity(text.len());
+    let mut units: Vec<u16> = Vec::new();
+    let mut rest = text;
+    while let Some(at) = rest.find('\\') {
+        let place = text.len() - rest.len() + at;
+        if at > 0 || rest.as_bytes().get(1) != Some(&b'u') {
+            shown.push_str(&String::from_utf16(&units).map_err(|_| (place, BAD))?);
+            units.clear();
+        }
+        shown.push_str(&rest[..at]);
+        let escaped = rest[at + 1..].chars().next().ok_or((place, "a string is not closed"))?;
+        rest = &rest[at + 1 + escaped.len_utf8()..];
+        let plain = match escaped {
+            'n' => '\n',
+            't' => '\t',
+            'r' => '\r',
+            'b' => '\u{8}',
+            'f' => '\u{c}',
+            '"' | '\\' | '/' | '\'' => escaped,
+            'u' => {
+                let digits = rest.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
+                let unit = digits.and_then(|digits| u16::from_str_radix(digits, 16).ok()).ok_or((place, BAD))?;
+                // Halves of a character stand one after the other.
+                units.push(unit);
+                rest = &rest[4..];
+                continue;
+            }
+            '0'..='7' => {
+                let more = rest.bytes().take(2).take_while(|byte| (b'0'..=b'7').contains(byte)).count();
+                let digits = format!("{escaped}{}", &rest[..more]);
+                rest = &rest[more..];
+                let code = u32::from_str_radix(&digits, 8).ok().filter(|code| *code <= 0o377);
+                code.and_then(char::from_u32).ok_or((place, "a bad octal escape"))?
+            }
+            _ => return Err((place, "an unknown escape in a string")),
+        };
+        shown.push(plain);
+    }
+    shown.push_str(&String::from_utf16(&units).map_err(|_| (text.len(), BAD))?);
+    shown.push_str(rest);
+    Ok(shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forms_comments_and_discards_are_read() {
+        let text = b"; a comment\n{:a 1, :b [nil \"x\\ny\" #{2} #_ignored -3N]} #tag (true)";
+        let mut reader = Reader::new(text);
+        let inner = Edn::Many(vec![Edn::Nil, Edn::Text("x\ny".into()), Edn::Set(vec![Edn::Int(2)]), Edn::Int(-3)]);
+        let map = Edn::Map(vec![(Edn::Keyword("a".into()), Edn::Int(1)), (Edn::Keyword("b".into()), inner)]);
+        assert_eq!(reader.form().unwrap(), Some(map));
+        assert_eq!(reader.line(), 2);
+        assert_eq!(reader.form().unwrap(), Some(Edn::Tagged("#tag", Box::new(Edn::Many(vec![Edn::Token("true")])))));
+        assert_eq!(reader.form().unwrap(), None);
+    }
+
+    #[test]
+    fn what_is_equal_in_clojure_is_one_value_and_what_is_not_is_two() {
+        let value = |text: &str| Reader::new(text.as_bytes()).form().expect(text).expect(text).value();
+        for (one, other) in [
+            ("#{1 2}", "#{2 1}"),
+            ("{:x 1 :y [2]}", "{:y [2], :x 1}"),
+            ("#:a{:x 1, :b/y 2}", "{:b/y 2 :a/x 1}"),
+            ("[1 2]", "(1 2)"),
+            ("7N", "7"),
+            ("0x1F", "31"),
+            ("017", "15"),
+            ("36rZ", "35"),
+            ("+1.50", "+1.50"),
+            ("1.50", "1.5"),
+            ("1e3", "1000.0"),
+            (r#""a\u0062\f\b\101""#, "\"ab\u{c}\u{8}A\""),
+            (r#""\ud83d\ude00!""#, "\"\u{1f600}!\""),
+            ("^{:line 3} [1]", "[1]"),
+            ("#_ #_ 1 2 3", "3"),
+            ("#jepsen.history.Op{:a 1}", "{:a 1}"),
+            ("#inst \"2024\"", "#inst \"2024\""),
+            ("\\(", "\\("),
+            ("##NaN", "##NaN"),
+        ] {
+            assert_eq!(value(one), value(other), "{one} {other}");
+        }
+        for (one, other) in [
+            ("#{1 2}", "[1 2]"),
+            ("{:x 1}", "[:x 1]"),
+            ("1", "1.0"),
+            ("1", "\"1\""),
+            ("\\a", "a"),
+            ("\\a", "\"a\""),
+            (":a", "a"),
+            (":a", "\":a\""),
+            ("#inst \"2024\"", "\"2024\""),
+            ("#inst \"2024\"", "#uuid \"2024\""),
+            ("nil", "false"),
+            ("1/2", "0.5"),
+            ("##Inf", "##-Inf"),
+            ("#\"a\"", "\"a\""),
+            ("\\(", "\\)"),
+            ("9223372036854775808", "9223372036854775809"),
+        ] {
+            assert_ne!(value(one), value(other), "{one} {other}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_has_its_line_and_column() {
+        for (text, line, column) in
+            [("\n {:a", 2, 2), ("[1\n  \"ab", 2, 3), ("{:a \"x\\q\"}", 1, 7), ("[é }]", 1, 4), ("\n\n[1 #{2 2}]", 3, 5)]
+        {
+            let error = Reader::new(text.as_bytes()).form().expect_err(text).to_string();
+            assert!(
+                error.starts_with(&format!("line {line}: ")) && error.ends_with(&format!("(column {column})")),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn malformed_forms_are_errors_not_panics() {
+        let deep = "[".repeat(100_000);
+        for text in ["{:a}", "(", "]", "\"open", "{:a 1", "#_", "#tag", "\"\\u12\"", "\"\\q\"", &deep] {
+            assert!(Reader::new(text.as_bytes()).form().is_err(), "{}", &text[..text.len().min(20)]);
+        }
+    }
+}

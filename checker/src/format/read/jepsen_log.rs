@@ -1,0 +1,223 @@
+//! Jepsen's text: the `history.txt` of a test's folder, and logs of all years.
+//!
+//! ```text
+//! 3   :invoke :write  2
+//! INFO  jepsen.util - 3   :ok :write  2
+//! INFO [2024-03-02 09:14:02,201] jepsen worker 2 - jepsen.util 2  :fail   :cas    [1 2]   :no-leader
+//! ```
+//! Process, type, call, value, and what went wrong, with tabs between them. A log holds much else, so lines that are no events are passed over;
+//! whatever may be one is read, or reading ends there. Times are positions. A read that saw nil saw that nothing was
+//! there; a failed compare-and-set found another value, unless its line says what else went wrong.
+
+use super::edn::{Edn, Reader};
+use super::events::{Event, Form, Joined, More, Phase, join};
+use super::jepsen::micro_operations;
+use super::limits::Room;
+use super::{NilReads, Order, ReadError, ReadOptions};
+use crate::history::value::FastSet;
+use crate::history::{Kind, Meaning};
+
+pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Result<Joined, ReadError> {
+    let (mut events, mut passed_over) = (Vec::new(), 0);
+    let mut begun: FastSet<&str> = FastSet::default();
+    // Without loggers' words before them, lines are events and nothing else.
+    let bare = is_bare(bytes);
+    let mut told_error = false;
+    for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let number = number as u64 + 1;
+        match event(line, number, &begun)? {
+            Line::Nothing if bare && !told_error && !line.trim_ascii().is_empty() => {
+                return Err(ReadError::at(number, "this is no event (column 1)"));
+            }
+            Line::Nothing if is_torn(line, bytes) => {
+                return Err(ReadError::at(number, "the file ends within an event"));
+            }
+            // What follows an error may be more of it.
+            Line::Nothing => {}
+            Line::Nemesis => {
+                told_error = true;
+                passed_over += 1;
+            }
+            Line::Event(process, event) => {
+                told_error = event.more.is_some();
+                begun.insert(process);
+                room.take(event.bytes(), number)?;
+                events.push(event);
+            }
+        }
+    }
+    if events.is_empty() && passed_over == 0 && !is_log(bytes) {
+        return Err(ReadError::at(1, "no event in the whole log"));
+    }
+    join(
+        events,
+        Form { nil: NilReads::Absent, meaning: Meaning::default(), passed_over, order: Order::Events },
+        options,
+        room,
+    )
+}
+
+/// Is the first line an event with nothing before it, as in `history.txt`?
+fn is_bare(text: &[u8]) -> bool {
+    let first = text.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty()).unwrap_or_default();
+    place(first).is_some_and(|(at, _)| first[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
+}
+
+/// Is this the last line of the text, cut off behind the name of the logger of events?
+fn is_torn(line: &[u8], text: &[u8]) -> bool {
+    let is_last = text.as_ptr_range().end == line.as_ptr_range().end;
+    let is_event = |line: &str| line.split_once("jepsen.util").is_some_and(|(_, behind)| behind.contains('\t'));
+    is_last && std::str::from_utf8(line).is_ok_and(is_event)
+}
+
+/// Is this a log of Jepsen's, whether or not it holds events?
+pub(crate) fn is_log(text: &[u8]) -> bool {
+    const LOGGERS: [&[u8]; 4] = [b"jepsen.core", b"jepsen.util", b"jepsen.cli", b"jepsen.db"];
+    text.split(|byte| *byte == b'\n')
+        .take(64)
+        .any(|line| LOGGERS.iter().any(|logger| line.windows(logger.len()).any(|window| window == *logger)))
+}
+
+/// Does some line look like an event?
+pub(crate) fn has_events(text: &[u8]) -> bool {
+    let begun = FastSet::default();
+    text.split(|byte| *byte == b'\n')
+        .any(|line| place(line).is_some_and(|_| !matches!(event(line, 1, &begun), Ok(Line::Nothing))))
+}
+
+enum Line<'a> {
+    Nothing,
+    Nemesis,
+    Event(&'a str, Event<'a>),
+}
+
+/// The words for the types of events.
+const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
+
+/// Where a type of event stands in a line as a word of its own.
+fn place(line: &[u8]) -> Option<(usize, &'static str)> {
+    let mut from = 0;
+    while let Some(at) = line[from..].iter().position(|byte| *byte == b':') {
+        let at = from + at;
+        let is_end = |byte: Option<&u8>| byte.is_none_or(|byte| byte.is_ascii_whitespace());
+        if at == 0 || is_end(line.get(at - 1)) {
+            let found =
+                TYPES.iter().find(|name| line[at..].starts_with(name.as_bytes()) && is_end(line.get(at + name.len())));
+            if let Some(name) = found {
+                return Some((at, name));
+            }
+        }
+        from = at + 1;
+    }
+    None
+}
+
+/// The type of what is built like an event, where it is none of the four: process, type and call between tabs, or behind
+/// the name of the logger of events.
+fn other_type(line: &[u8]) -> Option<&str> {
+    let line = std::str::from_utf8(line).ok()?;
+    let is_word = |word: &str| word.starts_with(':') && word.len() > 1 && !word.contains(char::is_whitespace);
+    let mut fields = line.split('\t');
+    let (process, phase, called) = (fields.next()?, fields.next(), fields.next());
+    if let (Some(phase), Some(called)) = (phase, called)
+        && is_word(phase)
+        && is_word(called)
+        && !process.ends_with(":nemesis")
+    {
+        return Some(phase);
+    }
+    let mut words = line.split_once("jepsen.util - ")?.1.split_whitespace();
+    let (process, phase, called) = (words.next()?, words.next()?, words.next()?);
+    (process != ":nemesis" && is_word(phase) && is_word(called)).then_some(phase)
+}
+
+/// An event that stands in a line as a map of its own: at its begin, or behind the name of a logger. Maps further inside,
+/// and lines that are indented, are parts of what an analysis printed.
+fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadError> {
+    let has = |wanted: &[u8]| line.windows(wanted.len()).any(|window| window == wanted);
+    if !has(b":process") || !has(b":type") {
+        return Ok(None);
+    }
+    let braces = line.iter().enumerate().filter(|(_, byte)| **byte == b'{').map(|(at, _)| at);
+    let Some(at) = braces.into_iter().find(|at| is_own(&String::from_utf8_lossy(&line[..*at]))) else {
+        return Ok(None);
+    };
+    let Some(Edn::Map(pairs)) = Reader::of_line(line, at, number).form()? else { return Ok(None) };
+    let names = |wanted: &str| pairs.iter().any(|(name, _)| matches!(name, Edn::Keyword(name) if name == wanted));
+    if !names("process") || !names("type") {
+        return Ok(None);
+    }
+    Ok(Some(super::jepsen::event(pairs, number)?.map_or(Line::Nemesis, |event| Line::Event("", event))))
+}
+
+/// Does what follows this part of a line stand for itself? Tags belong to it.
+fn is_own(before: &str) -> bool {
+    let is_logger = |word: &str| word == "-" || word.contains('.') && !word.starts_with(':');
+    let last = before.split_whitespace().rev().find(|word| !word.starts_with('#'));
+    before.is_empty() || before.starts_with('#') && last.is_none() || last.is_some_and(is_logger)
+}
+
+fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<'a>, ReadError> {
+    if let Some(found) = event_map(line, number)? {
+        return Ok(found);
+    }
+    let Some((at, phase)) = place(line) else {
+        return match other_type(line) {
+            Some(name) => Err(ReadError::at(number, format!("unknown type of event {name}"))),
+            None => Ok(Line::Nothing),
+        };
+    };
+    let wrong = |at: usize, reason: String| {
+        let column = String::from_utf8_lossy(&line[..at]).chars().count() + 1;
+        ReadError::at(number, format!("{reason} (column {column})"))
+    };
+    let text = std::str::from_utf8(line).map_err(|error| wrong(error.valid_up_to(), "not UTF-8".to_string()))?;
+    let process = process_before(&text[..at]);
+    let behind = at + phase.len();
+    let called = text[behind..].split_ascii_whitespace().next().unwrap_or_default();
+    let called_at = behind + text[behind..].find(called).unwrap_or(0);
+    let kind = Kind::from_name(called.trim_start_matches(':').trim_matches('"').as_bytes());
+    let begins = phase == ":invoke";
+    if process == ":nemesis" {
+        return Ok(Line::Nemesis);
+    }
+    // A completion without an invocation is no event, so other lines that hold such a word are none either.
+    let may_be_event = begins || begun.contains(process) || kind.is_some() && called.starts_with(':');
+    if !may_be_event || !begins && kind.is_none() && !called.starts_with([':', '"']) {
+        return Ok(Line::Nothing);
+    }
+    let Some(kind) = kind else { return Err(wrong(called_at, format!("unknown operation {called}"))) };
+    if process.is_empty() {
+        return Err(wrong(at, "an event without its process".to_string()));
+    }
+    let mut reader = Reader::of_line(line, called_at + called.len(), number);
+    let value = reader.form()?.unwrap_or(Edn::Nil).value();
+    let error = std::str::from_utf8(reader.rest()).unwrap_or_default().trim();
+    let value = if kind == Kind::Txn { micro_operations(value) } else { value };
+    let more =
+        (!error.is_empty()).then(|| Box::new(More { error: Some(first_word(error).to_string()), ..More::default() }));
+    let phase = Phase::from_name(&phase[1..]).expect("one of the four");
+    let client = process.into();
+    Ok(Line::Event(
+        process,
+        Event { line: number, client, phase, kind, is_final: false, value, time: None, index: None, more },
+    ))
+}
+
+/// The process of an event, from what stands before its type: behind the name of a logger the last word, else all of the
+/// field, which may be a name of several words.
+fn process_before(text: &str) -> &str {
+    let field = text.strip_suffix('\t').map_or("", |field| field.rsplit('\t').next().unwrap_or_default());
+    let is_logged = field.contains(" - ") || field.contains("jepsen.") || field.contains("INFO") || field.contains(']');
+    if field.is_empty() || is_logged {
+        text.split_ascii_whitespace().next_back().unwrap_or_default()
+    } else {
+        field.trim()
+    }
+}
+
+/// Of `[:timeout "after 5 s"]` the first word says it.
+fn first_word(error: &str) -> &str {
+    let inside = error.trim_start_matches('[');
+    if inside.len() == error.len() { error } else { inside.split([' ', ',', ']']).next().unwrap_or(error) }
+}

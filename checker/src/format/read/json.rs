@@ -1,0 +1,550 @@
+//! A scanner for one flat JSON object per line, made for speed: no tree, no copy of what has no escapes.
+
+use std::borrow::Cow;
+
+use crate::Value;
+use crate::format::base64::decode_base64;
+use crate::history::value::plain_decimal;
+
+/// Nesting deeper than this is refused, so that hostile input cannot exhaust the stack.
+const DEPTH_MAX: usize = 16;
+/// `{"fill":..,"len":..}` is kept as two numbers, so any length is harmless; this is a bound on sense.
+const FILL_BYTES_MAX: i64 = 1 << 30;
+
+/// Marks the bytes of a word that end a string or cannot stand in it as they are: quotes, backslashes, control
+/// characters. Only the lowest mark is always true.
+#[inline]
+fn stops(word: [u8; 8]) -> u64 {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    const TOPS: u64 = u64::from_le_bytes([0x80; 8]);
+    let below = |word: u64, bound: u8| word.wrapping_sub(ONES * u64::from(bound)) & !word;
+    let word = u64::from_le_bytes(word);
+    let quote = below(word ^ (ONES * u64::from(b'"')), 1);
+    let backslash = below(word ^ (ONES * u64::from(b'\\')), 1);
+    (quote | backslash | below(word, b' ')) & TOPS
+}
+
+/// Where the first byte lies that [`stops`] would mark.
+fn first_stop(text: &[u8]) -> Option<usize> {
+    let (words, rest) = text.as_chunks::<8>();
+    if let Some(at) = words.iter().position(|word| stops(*word) != 0) {
+        return Some(at * 8 + stops(words[at]).trailing_zeros() as usize / 8);
+    }
+    let stop = rest.iter().position(|byte| *byte < b' ' || matches!(byte, b'"' | b'\\'))?;
+    Some(words.len() * 8 + stop)
+}
+
+/// A position in a line.
+pub(crate) struct Scanner<'a> {
+    line_bytes: usize,
+    rest: &'a [u8],
+}
+
+type Scan<T> = Result<T, String>;
+
+/// What the first object of a text tells about its form.
+pub(crate) struct FirstNames {
+    /// Has it the fields of Jepsen's events?
+    pub(crate) is_event: bool,
+}
+
+/// The first JSON object of a text that begins with one, or with a list of them; `None` where it is none.
+pub(crate) fn first_names(text: &[u8]) -> Option<FirstNames> {
+    let inside = text.iter().position(|byte| !matches!(byte, b'[' | b' ' | b'\t' | b'\r' | b'\n'))?;
+    let object = &text[inside..];
+    if object.first() != Some(&b'{') {
+        // An empty list is one in every form.
+        return None;
+    }
+    let (mut names, mut scanner) = (Vec::new(), Scanner::new(object));
+    let read = scanner.object(|scanner, name| {
+        names.push(name.to_vec());
+        scanner.skip_value()
+    });
+    if names.is_empty() {
+        return None;
+    }
+    let has = |wanted: &str| names.iter().any(|name| name == wanted.as_bytes());
+    let is_ours = has("inv") || has("invoke") || has("ret") || has("return") || has("quorate_history") || has("p");
+    // An object that is cut off or damaged is still one.
+    let is_event = !is_ours && (has("type") || has("process") || read.is_err() && has("index"));
+    Some(FirstNames { is_event })
+}
+
+/// Is the first object about a whole test, with its history under that name?
+pub(crate) fn holds_history(text: &[u8]) -> bool {
+    let mut found = false;
+    let mut scanner = Scanner::new(text.trim_ascii_start());
+    // An object that goes on behind what was looked at ends as an error, its names known.
+    let _ = scanner.object(|scanner, name| {
+        found |= name == b"history";
+        scanner.skip_value()
+    });
+    found
+}
+
+/// Blanks what stands around that history, so that lines and columns stay what they are.
+pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
+    let begin = text.len() - text.trim_ascii_start().len();
+    let mut inside = None;
+    let mut scanner = Scanner::new(&text[begin..]);
+    scanner.object(|scanner, name| {
+        scanner.skip_space();
+        let from = scanner.passed();
+        scanner.skip_value()?;
+        if name == b"history" && inside.replace(begin + from..begin + scanner.passed()).is_some() {
+            return Err("\"history\" is told twice".to_string());
+        }
+        Ok(())
+    })?;
+    let inside = inside.ok_or("\"history\" is missing")?;
+    let around = text.iter_mut().enumerate().filter(|(at, byte)| !inside.contains(at) && **byte != b'\n');
+    around.for_each(|(_, byte)| *byte = b' ');
+    Ok(())
+}
+
+/// Does each line hold an object of its own, as far as can be seen?
+pub(crate) fn is_one_a_line(begin: &[u8]) -> bool {
+    if begin.contains(&b'\r') && !begin.contains(&b'\n') {
+        return false;
+    }
+    let is_data = |line: &&[u8]| !line.is_empty() && line[0] != b'#' && !line.starts_with(b"//");
+    let first = begin.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).find(is_data);
+    match first {
+        Some(line) if line.len() < begin.len() || begin.len() < super::RECOGNISED_BYTES => {
+            let mut scanner = Scanner::new(line);
+            let read = scanner.object(|scanner, _| scanner.skip_value());
+            // A line that is wrong shall be named as a line, unless it goes on on the next.
+            read.is_ok()
+                || line.first() == Some(&b'{') && (line.ends_with(b"}") || !begin.trim_ascii().contains(&b'\n'))
+        }
+        // One line that is longer than what was looked at.
+        first => first.is_some_and(|line| line.first() == Some(&b'{')),
+    }
+}
+
+impl<'a> Scanner<'a> {
+    pub(crate) fn new(line: &'a [u8]) -> Self {
+        Scanner { line_bytes: line.len(), rest: line }
+    }
+
+    /// How many bytes were passed.
+    pub(crate) fn passed(&self) -> usize {
+        self.line_bytes - self.rest.len()
+    }
+
+    /// The reason with its column, where it has none.
+    #[cold]
+    pub(crate) fn placed(&self, reason: String) -> String {
+        if reason.contains(" column ") { reason } else { format!("{reason} (near column {})", self.passed() + 1) }
+    }
+
+    /// The next byte, or 0 at the end.
+    #[inline]
+    fn peek(&self) -> u8 {
+        self.rest.first().copied().unwrap_or(0)
+    }
+
+    #[inline]
+    fn pass(&mut self, bytes: usize) {
+        self.rest = &self.rest[bytes..];
+    }
+
+    #[inline]
+    fn skip_space(&mut self) {
+        if self.peek() <= b' ' {
+            self.skip_spaces();
+        }
+    }
+
+    #[cold]
+    fn skip_spaces(&mut self) {
+        while let [b' ' | b'\t' | b'\r' | b'\n', rest @ ..] = self.rest {
+            self.rest = rest;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn expect(&mut self, byte: u8) -> Scan<()> {
+        match self.rest {
+            [first, rest @ ..] if *first == byte => {
+                self.rest = rest;
+                Ok(())
+            }
+            _ => self.expect_behind_space(byte),
+        }
+    }
+
+    #[cold]
+    fn expect_behind_space(&mut self, byte: u8) -> Scan<()> {
+        self.skip_space();
+        match self.rest {
+            [first, rest @ ..] if *first == byte => {
+                self.rest = rest;
+                Ok(())
+            }
+            _ => Err(self.wrong(&format!("'{}'", char::from(byte)))),
+        }
+    }
+
+    #[cold]
+    fn wrong(&self, wanted: &str) -> String {
+        let column = self.line_bytes - self.rest.len() + 1;
+        match self.rest.first() {
+            Some(byte) => format!("expected {wanted} at column {column}, found '{}'", byte.escape_ascii()),
+            None => format!("expected {wanted}, but the line ends"),
+        }
+    }
+
+    /// Calls `field` with the name of each field, which must read its value.
+    #[inline(always)]
+    pub(crate) fn object(&mut self, mut field: impl FnMut(&mut Self, &[u8]) -> Scan<()>) -> Scan<()> {
+        self.expect(b'{')?;
+        self.skip_space();
+        if self.peek() == b'}' {
+            self.pass(1);
+            return Ok(());
+        }
+        loop {
+            let longer;
+            let name = match self.rest {
+                // Most names have one letter or three.
+                [b'"', b'a'..=b'z', b'"', b':', ..] => self.skipped(1),
+                [b'"', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', b'"', b':', ..] => self.skipped(3),
+                _ => {
+                    self.skip_space();
+                    // A comma that somebody left behind the last field.
+                    if self.peek() == b'}' {
+                        self.pass(1);
+                        return Ok(());
+                    }
+                    longer = self.string()?;
+                    self.expect(b':')?;
+                    &longer
+                }
+            };
+            field(self, name)?;
+            self.skip_space();
+            match self.rest {
+                [b',', rest @ ..] => self.rest = rest,
+                [b'}', rest @ ..] => {
+                    self.rest = rest;
+                    return Ok(());
+                }
+                _ => return Err(self.wrong("',' or '}'")),
+            }
+        }
+    }
+
+    /// A name of so many letters, passed over with its quotes and its colon.
+    #[inline]
+    fn skipped(&mut self, letters: usize) -> &'a [u8] {
+        let (name, rest) = self.rest.split_at(letters + 3);
+        self.rest = rest;
+        &name[1..=letters]
+    }
+
+    pub(crate) fn end(&mut self) -> Scan<()> {
+        self.skip_space();
+        // As in a list whose brackets stand on lines of their own.
+        if self.peek() == b',' {
+            self.pass(1);
+            self.skip_space();
+        }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.wrong("the end of the line")) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn string(&mut self) -> Scan<Cow<'a, [u8]>> {
+        // Most texts are shorter than a word.
+        if let [b'"', text @ ..] = self.rest
+            && let Some(word) = text.first_chunk()
+        {
+            let stop = stops(*word).trailing_zeros() as usize / 8;
+            if let Some((text, [b'"', rest @ ..])) = text.split_at_checked(stop) {
+                self.rest = rest;
+                return Ok(Cow::Borrowed(text));
+            }
+        }
+        self.string_longer()
+    }
+
+    #[inline(never)]
+    fn string_longer(&mut self) -> Scan<Cow<'a, [u8]>> {
+        self.expect(b'"')?;
+        match first_stop(self.rest) {
+            Some(stop) if self.rest[stop] == b'"' => {
+                let text = &self.rest[..stop];
+                self.pass(stop + 1);
+                Ok(Cow::Borrowed(text))
+            }
+            Some(_) => self.escaped().map(Cow::Owned),
+            None => Err("a string is not closed".to_string()),
+        }
+    }
+
+    /// The rest of a string in which something is escaped.
+    #[cold]
+    fn escaped(&mut self) -> Scan<Vec<u8>> {
+        let mut bytes = Vec::new();
+        loop {
+            match self.peek() {
+                b'"' => {
+                    self.pass(1);
+                    return Ok(bytes);
+                }
+                b'\\' => self.escape(&mut bytes)?,
+                0..b' ' => return Err(self.wrong("a closing '\"'")),
+                byte => {
+                    bytes.push(byte);
+                    self.pass(1);
+                }
+            }
+        }
+    }
+
+    fn escape(&mut self, bytes: &mut Vec<u8>) -> Scan<()> {
+        let [_, escaped, rest @ ..] = self.rest else { return Err("a string is not closed".to_string()) };
+        let escaped = *escaped;
+        self.rest = rest;
+        let plain = match escaped {
+            b'"' | b'\\' | b'/' => escaped,
+            b'n' => b'\n',
+            b't' => b'\t',
+            b'r' => b'\r',
+            b'b' => 8,
+            b'f' => 12,
+            b'u' => {
+                let mut code = self.hex4()?;
+                if (0xd800..0xdc00).contains(&code) && self.rest.starts_with(b"\\u") {
+                    self.pass(2);
+                    let low = self.hex4()?;
+                    code = 0x10000 + ((code - 0xd800) << 10) + (low.wrapping_sub(0xdc00) & 0x3ff);
+                }
+                let character = char::from_u32(code).ok_or("a lone surrogate in a string")?;
+                bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                return Ok(());
+            }
+            _ => return Err("an unknown escape in a string".to_string()),
+        };
+        bytes.push(plain);
+        Ok(())
+    }
+
+    fn hex4(&mut self) -> Scan<u32> {
+        let digits = self.rest.get(..4).and_then(|digits| std::str::from_utf8(digits).ok());
+        let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("a bad \\u escape")?;
+        self.pass(4);
+        Ok(code)
+    }
+
+    #[inline]
+    pub(crate) fn integer(&mut self) -> Scan<i64> {
+        /// So many digits fit whatever they are.
+        const DIGITS_SAFE: usize = 18;
+        self.skip_space();
+        let sign = usize::from(self.peek() == b'-');
+        let (mut number, mut at) = (0i64, sign);
+        while let Some(byte @ b'0'..=b'9') = self.rest.get(at) {
+            number = number.wrapping_mul(10).wrapping_add(i64::from(byte - b'0'));
+            at += 1;
+        }
+        if at == sign || matches!(self.rest.get(at), Some(b'.' | b'e' | b'E')) {
+            return Err(self.wrong("an integer"));
+        }
+        let (text, rest) = self.rest.split_at(at);
+        if at - sign > DIGITS_SAFE {
+            let number = std::str::from_utf8(text).expect("ascii").parse();
+            self.rest = rest;
+            return number.map_err(|_| "a number is out of range".to_string());
+        }
+        self.rest = rest;
+        Ok(if sign == 1 { -number } else { number })
+    }
+
+    pub(crate) fn is_string(&mut self) -> bool {
+        self.skip_space();
+        self.peek() == b'"'
+    }
+
+    pub(crate) fn is_null(&mut self) -> bool {
+        self.skip_space();
+        let null = self.rest.starts_with(b"null");
+        self.pass(if null { 4 } else { 0 });
+        null
+    }
+
+    /// Any JSON value as a [`Value`]; `{"b64":..}` and `{"fill":..,"len":..}` are byte strings, `{"set":[..]}` is a set,
+    /// `{"map":[[name,value],..]}` a map with any names, `{"edn":".."}` a token that JSON has not, `{"any":1}` a read that
+    /// did not say what it saw.
+    pub(crate) fn value(&mut self) -> Scan<Value> {
+        self.nested_value(0)
+    }
+
+    fn nested_value(&mut self, depth: usize) -> Scan<Value> {
+        if depth > DEPTH_MAX {
+            return Err(format!("values are nested deeper than {DEPTH_MAX}"));
+        }
+        self.skip_space();
+        match self.peek() {
+            b'"' => Ok(Value::bytes(&self.string()?)),
+            b'n' if self.is_null() => Ok(Value::Absent),
+            b'-' | b'0'..=b'9' => {
+                let begin = self.rest;
+                self.integer().map(Value::Int).or_else(|_| {
+                    self.rest = begin;
+                    self.token()
+                })
+            }
+            b'{' => self.object_value(depth),
+            b'[' => {
+                let mut items = Vec::new();
+                self.list(|scanner| {
+                    items.push(scanner.nested_value(depth + 1)?);
+                    Ok(())
+                })?;
+                Ok(Value::list(items))
+            }
+            _ => self.token(),
+        }
+    }
+
+    /// A list: `each` passes over one of its values.
+    fn list(&mut self, mut each: impl FnMut(&mut Self) -> Scan<()>) -> Scan<()> {
+        self.pass(1);
+        self.skip_space();
+        // A comma that somebody left behind the last value is one, too.
+        while self.peek() != b']' {
+            each(self)?;
+            self.skip_space();
+            match self.rest {
+                [b',', rest @ ..] => self.rest = rest,
+                [b']', ..] => {}
+                _ => return Err(self.wrong("',' or ']'")),
+            }
+            self.skip_space();
+        }
+        self.pass(1);
+        Ok(())
+    }
+
+    /// Passes over any JSON value.
+    pub(crate) fn skip_value(&mut self) -> Scan<()> {
+        self.skip_nested(0)
+    }
+
+    fn skip_nested(&mut self, depth: usize) -> Scan<()> {
+        if depth > DEPTH_MAX {
+            return Err(format!("values are nested deeper than {DEPTH_MAX}"));
+        }
+        self.skip_space();
+        match self.peek() {
+            b'"' => self.string().map(|_| ()),
+            b'{' => self.object(|scanner, _| scanner.skip_nested(depth + 1)),
+            b'[' => self.list(|scanner| scanner.skip_nested(depth + 1)),
+            b'n' if self.is_null() => Ok(()),
+            _ => self.token().map(|_| ()),
+        }
+    }
+
+    /// `true`, `false`, or a number that is not an integer.
+    fn token(&mut self) -> Scan<Value> {
+        let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
+        let token = &self.rest[..self.rest.iter().position(|byte| !is_part(byte)).unwrap_or(self.rest.len())];
+        let text = std::str::from_utf8(token).expect("ascii");
+        let number =
+            text.starts_with(|first: char| first.is_ascii_digit() || first == '-') && text.parse::<f64>().is_ok();
+        if !number && !matches!(text, "true" | "false") {
+            return Err(self.wrong("a value"));
+        }
+        self.rest = &self.rest[token.len()..];
+        // In JSON a number has no kinds: 1.0 is 1.
+        let plain = plain_decimal(text);
+        let whole = plain.strip_suffix(".0").and_then(|whole| whole.parse().ok());
+        Ok(whole.map_or_else(|| Value::token(&plain), Value::integer))
+    }
+
+    /// An object: a map, or one of the forms in which values are written that JSON has not.
+    fn object_value(&mut self, depth: usize) -> Scan<Value> {
+        let mut entries = Vec::new();
+        self.object(|scanner, name| {
+            let value = scanner.nested_value(depth + 1)?;
+            entries.push((Value::bytes(name), value));
+            Ok(())
+        })?;
+        let named = |entry: &(Value, Value), wanted: &str| entry.0.as_bytes() == Some(wanted.as_bytes());
+        match entries.as_slice() {
+            [(_, Value::Int(1))] if named(&entries[0], "any") => return Ok(Value::Any),
+            [(_, text)] if named(&entries[0], "b64") => {
+                let text = text.as_bytes().ok_or("\"b64\" is a text")?;
+                return decode_base64(text).map(|bytes| Value::bytes(&bytes));
+            }
+            [(_, Value::List(items))] if named(&entries[0], "set") => {
+                return Value::set(items.to_vec()).ok_or_else(|| "a set has one element twice".to_string());
+            }
+            [(_, token)] if named(&entries[0], "edn") => {
+                let token = token.as_bytes().and_then(|token| std::str::from_utf8(token).ok());
+                return token.map(Value::token).ok_or_else(|| "\"edn\" is a text".to_string());
+            }
+            [(_, Value::List(pairs))] if named(&entries[0], "map") => entries = entries_of(pairs)?,
+            [one, other] if named(one, "fill") && named(other, "len") => {
+                return match (&one.1, &other.1) {
+                    (Value::Int(byte @ 0..=255), Value::Int(len @ 0..=FILL_BYTES_MAX)) => {
+                        Ok(Value::Fill { byte: *byte as u8, len: *len as u32 })
+                    }
+                    _ => Err("a value in short form is {\"fill\":0..255,\"len\":..}".to_string()),
+                };
+            }
+            _ => {}
+        }
+        Value::map(entries).ok_or_else(|| "an object has one name twice".to_string())
+    }
+}
+
+/// The entries of a map whose names are no texts.
+fn entries_of(pairs: &[Value]) -> Scan<Vec<(Value, Value)>> {
+    let pair = |pair: &Value| match pair {
+        Value::List(both) if both.len() == 2 => Ok((both[0].clone(), both[1].clone())),
+        _ => Err("\"map\" is a list of pairs".to_string()),
+    };
+    pairs.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_ends_at_its_quote_wherever_that_lies() {
+        for length in 0..40 {
+            for special in [b'"', b'\\', b'\n', 0x1f, b' ', b'!', b'#', b'[', 0x7f, 0x80, 0xa2, 0xff] {
+                for at in 0..length {
+                    let mut text = vec![b'a'; length];
+                    text[at] = special;
+                    let naive = text.iter().position(|byte| *byte < b' ' || matches!(byte, b'"' | b'\\'));
+                    assert_eq!(first_stop(&text), naive, "{special} at {at} of {length}");
+                    let line = [b"\"".as_slice(), &text, b"\"  "].concat();
+                    let read = Scanner::new(&line).string();
+                    match special {
+                        b'"' => assert_eq!(read.as_deref(), Ok(&text[..at])),
+                        b'\\' | b'\n' | 0x1f => assert!(read.is_err(), "{special} at {at} of {length}"),
+                        _ => assert_eq!(read.as_deref(), Ok(text.as_slice())),
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn integers_are_read_up_to_their_bounds_and_no_further() {
+        let read = |text: &str| Scanner::new(text.as_bytes()).integer().ok();
+        for number in [0, 7, -7, 999_999_999_999_999_999, i64::MAX - 1, i64::MAX, i64::MIN + 1, i64::MIN] {
+            assert_eq!(read(&number.to_string()), Some(number));
+            assert_eq!(read(&format!(" {number},")), Some(number));
+        }
+        for text in ["", "-", "+1", "1.5", "1e3", "9223372036854775808", "-9223372036854775809", "x"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+        assert_eq!(read("00000000000000000000000007"), Some(7));
+    }
+}

@@ -1,0 +1,294 @@
+//! Lines become calls: openings find their ends, and the order of events breaks the ties of their times.
+
+use super::{Chunk, Item, NO_CLIENT};
+use crate::Value;
+use crate::format::read::limits::Room;
+use crate::format::read::{Order, Plain, ReadError};
+use crate::history::value::FastMap;
+use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time};
+
+/// Which fields a closing line carried; the others are those of its opening line.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Given {
+    pub(super) key: bool,
+    pub(super) value: bool,
+    pub(super) expected: bool,
+    pub(super) version: bool,
+    pub(super) seen: bool,
+    pub(super) level: bool,
+    pub(super) is_final: bool,
+    pub(super) error: bool,
+}
+
+/// Joins the lines of chunks to a history.
+pub(super) struct Joining {
+    history: History,
+    order: Order,
+    opened: FastMap<ClientId, OperationId>,
+    /// The events, a call and whether it returned, in the order of the record.
+    events: Vec<(OperationId, bool)>,
+    /// Lines that tell both ends of a call.
+    wholes: u64,
+    own_clients: u64,
+    comments: u64,
+    clock: Option<Clock>,
+}
+
+impl Joining {
+    pub(super) fn new(order: Order) -> Self {
+        Joining {
+            history: History::new(),
+            order,
+            opened: FastMap::default(),
+            events: Vec::new(),
+            wholes: 0,
+            own_clients: 0,
+            comments: 0,
+            clock: None,
+        }
+    }
+
+    pub(super) fn take(&mut self, chunk: &mut Chunk, first_line: u64, room: &mut Room) -> Result<(), ReadError> {
+        let history = &mut self.history;
+        let clients: Vec<ClientId> =
+            (0..chunk.clients.len()).map(|n| history.client(chunk.clients.name(n as u32))).collect();
+        let keys: Vec<KeyId> = (0..chunk.keys.len()).map(|n| history.key(chunk.keys.name(n as u32))).collect();
+        room.take_names(history, first_line + 1)?;
+        self.comments += std::mem::take(&mut chunk.comments);
+        history.operations_mut().reserve(chunk.items.len());
+        for item in chunk.items.drain(..) {
+            match item {
+                Item::Clock(clock) => {
+                    if self.clock.is_some_and(|before| before != clock) && !self.history.is_empty() {
+                        return Err(ReadError::at(first_line + 1, "the clock changes within the file"));
+                    }
+                    self.clock = Some(clock);
+                    self.history.set_clock(clock);
+                }
+                Item::Meaning(meaning) => self.history.set_meaning(meaning),
+                Item::Whole(mut operation) => {
+                    self.wholes += 1;
+                    operation.line = operation.line.saturating_add(first_line as u32);
+                    operation.key = keys[operation.key.0 as usize];
+                    operation.client = if operation.client == NO_CLIENT {
+                        self.own_clients += 1;
+                        self.history.client(&format!("line {}", operation.line))
+                    } else {
+                        clients[operation.client.0 as usize]
+                    };
+                    room.take_operation(&operation)?;
+                    self.history.push(operation);
+                }
+                Item::Invoke(mut operation) => {
+                    operation.line = operation.line.saturating_add(first_line as u32);
+                    operation.key = keys[operation.key.0 as usize];
+                    operation.client = clients[operation.client.0 as usize];
+                    room.take_operation(&operation)?;
+                    self.invoke(operation)?;
+                }
+                Item::Return(operation, given) => {
+                    let line = u64::from(operation.line) + first_line;
+                    let client = clients[operation.client.0 as usize];
+                    let key = given.key.then(|| keys[operation.key.0 as usize]);
+                    room.take(operation.bytes_behind(), line)?;
+                    self.end(client, key, operation, given, line)?;
+                }
+            }
+        }
+        if self.own_clients > 0 {
+            room.take_names(&self.history, first_line + 1)?;
+        }
+        Ok(())
+    }
+
+    fn invoke(&mut self, operation: Operation) -> Result<(), ReadError> {
+        let (client, line) = (operation.client, u64::from(operation.line));
+        let id = self.history.push(operation.unknown());
+        self.events.push((id, false));
+        if self.opened.insert(client, id).is_some() {
+            let name = self.history.client_name(client);
+            return Err(ReadError::at(line, format!("client {name} already has an operation open")));
+        }
+        Ok(())
+    }
+
+    fn end(
+        &mut self,
+        client: ClientId,
+        key: Option<KeyId>,
+        closing: Operation,
+        given: Given,
+        line: u64,
+    ) -> Result<(), ReadError> {
+        let Some(id) = self.opened.remove(&client) else {
+            let name = self.history.client_name(client);
+            return Err(ReadError::at(line, format!("client {name} has no operation open")));
+        };
+        if let Some(key) = key {
+            let open = self.history.operation(id).key;
+            if self.history.key_name(open).is_empty() {
+                self.history.operations_mut()[id as usize].key = key;
+            } else if open != key {
+                let (ended, began) = (self.history.key_name(key), self.history.key_name(open));
+                return Err(ReadError::at(line, format!("the call ends on key {ended}, but began on key {began}")));
+            }
+        }
+        if closing.ret != NEVER {
+            self.events.push((id, true));
+        }
+        let ordered = self.order == Order::Events && self.wholes == 0;
+        let open = &mut self.history.operations_mut()[id as usize];
+        close(open, closing, given, ordered).map_err(|reason| ReadError::at(line, reason))
+    }
+
+    pub(super) fn finish(mut self, room: &mut Room) -> Result<Plain, ReadError> {
+        let mut left: Vec<OperationId> = self.opened.values().copied().collect();
+        left.sort_unstable();
+        for id in left {
+            let open = &mut self.history.operations_mut()[id as usize];
+            let line = u64::from(open.line);
+            settle(open).map_err(|reason| ReadError::at(line, reason))?;
+        }
+        room.take(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
+        let mut notes = Vec::new();
+        if self.own_clients > 0 {
+            notes.push(format!("{} operations name no client: each is its own", self.own_clients));
+        }
+        if self.comments > 0 {
+            notes.push(format!("{} lines of comment or padding passed over", self.comments));
+        }
+        if self.order == Order::Events {
+            keep_order(&mut self.history, &self.events, self.wholes, &mut notes)?;
+        }
+        Ok(Plain { history: self.history, notes })
+    }
+}
+
+/// Makes the times of events follow their order, if they do not yet.
+fn keep_order(
+    history: &mut History,
+    events: &[(OperationId, bool)],
+    wholes: u64,
+    notes: &mut Vec<String>,
+) -> Result<(), ReadError> {
+    let time = |history: &History, (id, is_return): (OperationId, bool)| {
+        let operation = history.operation(id);
+        if is_return { operation.ret } else { operation.invoke }
+    };
+    // A call whose end is not known has no time of it any more.
+    let told = |event: &(OperationId, bool)| time(history, *event) != NEVER;
+    let told: Vec<(OperationId, bool)> = events.iter().copied().filter(told).collect();
+    let times = || told.iter().map(|event| time(history, *event));
+    if times().zip(times().skip(1)).all(|(one, next)| one < next) {
+        return Ok(());
+    }
+    if wholes > 0 {
+        notes.push("some lines tell both ends of a call and some one: what has one time is concurrent".to_string());
+        return match told.iter().find(|(id, is_return)| {
+            *is_return && {
+                let operation = history.operation(*id);
+                operation.ret < operation.invoke
+            }
+        }) {
+            Some((id, _)) => {
+                Err(ReadError::at(u64::from(history.operation(*id).line), "an operation returns before it was invoked"))
+            }
+            None => Ok(()),
+        };
+    }
+    let (mut latest, mut back, mut by_most, mut line) = (TIME_MIN, 0u64, 0, 0);
+    for event in &told {
+        let time = time(history, *event);
+        if time < latest {
+            back += 1;
+            let by = latest.saturating_sub(time);
+            if by > by_most {
+                (by_most, line) = (by, history.operation(event.0).line);
+            }
+        }
+        latest = latest.max(time);
+    }
+    if back > 0 {
+        notes.push(format!(
+            "{back} times go back against the order of the events, by at most {} (of the call on line {line}); the order of the events counts (--order times: the times)",
+            history.clock().show(by_most)
+        ));
+    }
+    // Finer ticks leave room between two of the clock, so that what is shown stays true.
+    let to_ns = history.clock().tick_ns();
+    let fits = |time: Time| time.checked_mul(to_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
+    let factor = if history.clock() != Clock::Ticks && times().all(fits) { to_ns } else { 1 };
+    let mut last = TIME_MIN;
+    let mut apart = Vec::with_capacity(told.len());
+    for event in &told {
+        let next = (time(history, *event) * factor).max(last + 1);
+        if next >= NEVER - 1 {
+            return Err(ReadError::at(u64::from(history.operation(event.0).line), "no time is left behind this event"));
+        }
+        last = next;
+        apart.push(next);
+    }
+    if factor > 1 {
+        history.set_clock(Clock::Ns);
+    }
+    for ((id, is_return), time) in told.into_iter().zip(apart) {
+        let operation = &mut history.operations_mut()[id as usize];
+        if is_return {
+            operation.ret = time;
+        } else {
+            operation.invoke = time;
+        }
+    }
+    Ok(())
+}
+
+/// Ends an open operation with what its closing line says. Where the order of lines counts, an end may carry an earlier
+/// time than its begin.
+pub(crate) fn close(open: &mut Operation, closing: Operation, given: Given, ordered: bool) -> Result<(), String> {
+    if closing.ret < open.invoke && !ordered {
+        return Err(format!("an operation ends at {} but was invoked at {}", closing.ret, open.invoke));
+    }
+    open.outcome = closing.outcome;
+    open.ret = if closing.outcome == Outcome::Unknown { NEVER } else { closing.ret };
+    if given.level {
+        open.level = closing.level;
+    }
+    if given.version {
+        open.set_version(closing.version().cloned());
+    }
+    open.is_final |= given.is_final && closing.is_final;
+    if given.error {
+        open.set_error(closing.error());
+    }
+    if given.seen {
+        open.set_seen(closing.seen().cloned());
+    }
+    if given.expected && open.expected() == &Value::Any {
+        open.set_expected(closing.expected().clone());
+    }
+    // A read learns its value at the end; a write named it at the start, or left it to the answer.
+    if given.value && (open.kind.learns_its_value() || open.value == Value::Any) {
+        open.value = closing.value;
+    } else if open.kind == Kind::Read && closing.outcome == Outcome::Ok && !given.value {
+        return Err("a read ended ok without a value".to_string());
+    }
+    settle(open)
+}
+
+/// What a call and its answer left open must not matter.
+fn settle(operation: &mut Operation) -> Result<(), String> {
+    let no_value = !operation.kind.needs_no_value() && operation.value == Value::Any;
+    let no_expected = operation.kind == Kind::Cas && operation.expected() == &Value::Any;
+    match operation.outcome {
+        Outcome::Fail if no_expected => operation.set_error(Some("the old value is not known")),
+        Outcome::Ok | Outcome::Unknown if no_value => return Err("the value written is missing".to_string()),
+        Outcome::Ok if no_expected => return Err("\"from\" of a cas is missing".to_string()),
+        // Whatever it expected, it wrote this or nothing.
+        Outcome::Unknown if no_expected => {
+            operation.kind = Kind::Write;
+            operation.set_expected(Value::Absent);
+        }
+        _ => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,411 @@
+//! Our own form: one JSON object a line.
+//!
+//! ```json
+//! {"quorate_history":1,"model":"kv","clock":"us"}
+//! {"p":"c1","f":"put","k":"reg/k3","v":"v7","inv":1620000,"ret":1640000,"r":"ok","ver":"9f3a.n1.7","level":"quorum"}
+//! {"p":"c2","f":"cas","k":"reg/k3","from":"v7","to":"v8","inv":1650000,"ret":null,"r":"info"}
+//! {"p":"c3","f":"get","k":"reg/k3","inv":1660000}
+//! {"p":"c3","ret":1670000,"r":"ok","v":"v8"}
+//! ```
+//! A line with `inv` and one of `ret` and `r` is a whole operation; with `inv` alone it opens one, with no `inv` it
+//! ends the one its client has open. `"ret":null` or an operation never ended is unknown, and so is `"r":"info"`. A
+//! failed compare-and-set may say what it saw (`"seen"`). What the call leaves open (`v`, `from`, `k`) its end may tell.
+//! Unknown fields are ignored; a line of another kind is an error unless its first field starts with `x-` and it tells
+//! nothing of a call.
+//!
+//! Where a call has two lines, the order of the lines is the record and breaks the ties of times; where one line tells
+//! both ends, what has one time is concurrent.
+//!
+//! Large inputs are cut at line ends and scanned on several threads.
+
+mod chunks;
+mod joining;
+
+pub(crate) use chunks::{CHUNK_ROOM, for_each_chunk};
+use joining::Joining;
+pub(crate) use joining::{Given, close};
+
+use std::io::{BufRead, Read};
+
+use super::json::Scanner;
+use super::limits::{Room, give_back_aside};
+use super::objects::Objects;
+use super::{Order, Plain, ReadError};
+use crate::Value;
+use crate::history::{
+    ClientId, Clock, FailedCas, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, Outcome, TIME_MIN, Time,
+};
+
+/// A little less than a line of ours usually has; what is reserved and not used costs nothing.
+const LINE_BYTES_USUAL: usize = 48;
+
+/// One line, with the names of its chunk.
+pub(crate) enum Item {
+    Whole(Operation),
+    Invoke(Operation),
+    Return(Operation, Given),
+    Clock(Clock),
+    Meaning(Meaning),
+}
+
+/// The client of a line that names none: it is its own.
+const NO_CLIENT: ClientId = ClientId(u32::MAX);
+
+/// The lines of one chunk.
+#[derive(Default)]
+pub(crate) struct Chunk {
+    pub(crate) items: Vec<Item>,
+    pub(crate) clients: Names,
+    pub(crate) keys: Names,
+    lines: u64,
+    /// Lines of comment, which hold nothing.
+    comments: u64,
+    failed: Option<(u64, String)>,
+}
+
+/// Reads everything, a line an object.
+pub(crate) fn read(input: impl Read, order: Order, room: &mut Room) -> Result<Plain, ReadError> {
+    let mut joining = Joining::new(order);
+    let in_work = room.in_work(CHUNK_ROOM);
+    match for_each_chunk(input, in_work, |chunk, first_line| joining.take(chunk, first_line, room)) {
+        Ok(()) => joining.finish(room),
+        Err(error) => {
+            if matches!(error, ReadError::Ended(_)) {
+                give_back_aside(joining);
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Reads everything, however the objects are laid out.
+pub(crate) fn read_objects(bytes: &[u8], order: Order, room: &mut Room) -> Result<Plain, ReadError> {
+    let mut objects = Objects::new(bytes);
+    let mut chunk = Chunk::default();
+    while let Some((line, object)) = objects.next_object()? {
+        chunk.lines = line;
+        let mut scanner = Scanner::new(object);
+        let item = scan_line(&mut scanner, &mut chunk);
+        chunk.items.extend(item.map_err(|reason| objects.placed(line, object, &scanner, &reason))?);
+    }
+    let mut joining = Joining::new(order);
+    joining.take(&mut chunk, 0, room)?;
+    let mut read = joining.finish(room)?;
+    read.notes.extend(objects.note());
+    Ok(read)
+}
+
+fn scan(mut text: &[u8], chunk: &mut Chunk) {
+    (chunk.clients, chunk.keys, chunk.lines) = (Names::default(), Names::default(), 0);
+    chunk.items.reserve(text.len() / LINE_BYTES_USUAL);
+    let mut rest = text;
+    while !rest.is_empty() {
+        chunk.lines += 1;
+        let line_bytes = rest.skip_until(b'\n').expect("memory can be read");
+        let line = text[..line_bytes].trim_ascii_end();
+        text = rest;
+        if line.is_empty() {
+            continue;
+        }
+        let mut scanner = Scanner::new(line);
+        match scan_line(&mut scanner, chunk) {
+            Ok(Some(item)) => chunk.items.push(item),
+            Ok(None) => {}
+            Err(_) if is_no_line(line) => chunk.comments += 1,
+            Err(reason) => {
+                chunk.failed = Some((chunk.lines, scanner.placed(reason)));
+                return;
+            }
+        }
+    }
+}
+
+/// Does a line that is no object hold nothing either? Comments, marks of byte order, brackets of a list around all, what
+/// file systems leave behind.
+#[cold]
+fn is_no_line(line: &[u8]) -> bool {
+    let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
+    line.starts_with(b"#") || line.starts_with(b"//") || line.iter().all(|byte| matches!(byte, 0 | 0x1a))
+}
+
+#[derive(Default)]
+struct Fields {
+    client: Option<u32>,
+    key: Option<u32>,
+    kind: Option<Kind>,
+    delete: bool,
+    value: Option<Value>,
+    expected: Option<Value>,
+    seen: Option<Value>,
+    version: Option<Value>,
+    invoke: Option<Time>,
+    ret: Option<Time>,
+    outcome: Option<Outcome>,
+    level: Level,
+    is_final: bool,
+    error: Option<Value>,
+    /// What only the first line of a file tells.
+    header: Option<Box<Header>>,
+    /// Is the first field one of somebody else's?
+    foreign: bool,
+    fields: u32,
+    /// One bit for each field that stood there: what is told twice is told in two ways, and one would be lost.
+    told: u32,
+}
+
+#[derive(Default)]
+struct Header {
+    clock: Option<Clock>,
+    meaning: Meaning,
+    /// Does it say that it is one? Elsewhere such fields mean nothing.
+    is_first: bool,
+}
+
+impl Fields {
+    #[cold]
+    fn header(&mut self) -> &mut Header {
+        self.header.get_or_insert_default()
+    }
+
+    #[inline(always)]
+    fn tells(&mut self, bit: u32, name: &[u8]) -> Result<(), String> {
+        let (before, bit) = (self.told, 1 << bit);
+        self.told |= bit;
+        if before & bit == 0 { Ok(()) } else { Err(told_twice(name)) }
+    }
+}
+
+#[cold]
+fn told_twice(name: &[u8]) -> String {
+    format!("{:?} is told twice", String::from_utf8_lossy(name))
+}
+
+fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item>, String> {
+    let mut fields = Fields::default();
+    scanner.object(|scanner, name| field(scanner, name, &mut fields, chunk))?;
+    scanner.end()?;
+    let is_event = fields.kind.is_some() || fields.invoke.is_some() || fields.ret.is_some() || fields.outcome.is_some();
+    if let Some(header) = fields.header.take_if(|header| header.is_first) {
+        return begin(*header, is_event, chunk);
+    }
+    if fields.foreign && !is_event {
+        return Ok(None);
+    }
+    let closing = fields.invoke.is_none();
+    let kind = match fields.kind {
+        Some(kind) => kind,
+        None if closing => Kind::Read,
+        None => return Err("\"f\" (what was called) is missing".to_string()),
+    };
+    let whole = fields.ret.is_some() || fields.outcome.is_some();
+    let client = match fields.client {
+        Some(client) => ClientId(client),
+        None if whole && !closing => NO_CLIENT,
+        None => return Err("\"p\" (the client) is missing".to_string()),
+    };
+    let given = Given {
+        key: fields.key.is_some(),
+        expected: fields.expected.is_some(),
+        value: fields.value.is_some(),
+        version: fields.version.is_some(),
+        seen: fields.seen.is_some(),
+        level: fields.level != Level::Unspecified,
+        is_final: fields.is_final,
+        error: fields.error.is_some(),
+    };
+    let key = match fields.key {
+        Some(key) => key,
+        // A closing line needs no key: it is that of its opening line.
+        None if closing => 0,
+        None => chunk.keys.number(""),
+    };
+    let ret = fields.ret.unwrap_or(NEVER);
+    let outcome = match fields.outcome {
+        Some(outcome) => outcome,
+        None if ret < NEVER => Outcome::Ok,
+        None => Outcome::Unknown,
+    };
+    if ret == NEVER && outcome == Outcome::Ok && whole {
+        return Err("an operation is ok but has no \"ret\"".to_string());
+    }
+    if kind == Kind::Read && outcome == Outcome::Ok && fields.value.is_none() && whole && !closing {
+        return Err("a read is ok but has no \"v\"".to_string());
+    }
+    if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && whole && !closing {
+        return Err("the value written is missing".to_string());
+    }
+    let invoke = fields.invoke.unwrap_or(TIME_MIN);
+    if invoke > ret || invoke < TIME_MIN {
+        return Err(format!("an operation returns at {ret} but was invoked at {invoke}"));
+    }
+    let opens = !whole && !closing;
+    // What the answer may still tell.
+    let left_open = if opens && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
+    let mut operation = Operation::new(client, KeyId(key), kind, fields.value.unwrap_or(left_open), invoke, ret);
+    operation.line = chunk.lines as u32;
+    operation.level = fields.level;
+    operation.is_final = fields.is_final;
+    if let Some(error) = fields.error {
+        operation.set_error(Some(&error.to_string()));
+    }
+    operation.outcome = outcome;
+    if outcome == Outcome::Unknown {
+        operation.ret = if closing { ret } else { NEVER };
+    }
+    match fields.expected {
+        Some(expected) => operation.set_expected(expected),
+        None if kind == Kind::Cas && opens => operation.set_expected(Value::Any),
+        None if kind == Kind::Cas && !closing => return Err("\"from\" of a cas is missing".to_string()),
+        None => {}
+    }
+    if fields.seen.is_some() {
+        operation.set_seen(fields.seen);
+    }
+    if fields.version.is_some() {
+        operation.set_version(fields.version);
+    }
+    Ok(Some(match (closing, whole) {
+        (true, true) => Item::Return(operation, given),
+        (true, false) => return Err("neither \"inv\" nor \"ret\" is given".to_string()),
+        (false, true) => Item::Whole(operation),
+        (false, false) => Item::Invoke(operation),
+    }))
+}
+
+/// The first line of a file.
+#[cold]
+fn begin(header: Header, is_event: bool, chunk: &mut Chunk) -> Result<Option<Item>, String> {
+    if is_event {
+        return Err("a line that begins a history holds an operation".to_string());
+    }
+    if header.meaning != Meaning::default() {
+        chunk.items.push(Item::Meaning(header.meaning));
+    }
+    Ok(header.clock.map(Item::Clock))
+}
+
+fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mut Chunk) -> Result<(), String> {
+    fields.fields += 1;
+    match name {
+        b"p" | b"client" | b"process" => {
+            fields.tells(0, name)?;
+            fields.client = if scanner.is_null() { None } else { Some(name_of(scanner, &mut chunk.clients)?) };
+        }
+        b"k" | b"key" => {
+            fields.tells(1, name)?;
+            fields.key = Some(name_of(scanner, &mut chunk.keys)?);
+        }
+        b"f" | b"op" => {
+            fields.tells(2, name)?;
+            let called = scanner.string()?;
+            fields.delete = matches!(&*called, b"del" | b"delete");
+            fields.kind =
+                Some(Kind::from_name(&called).ok_or_else(|| format!("unknown \"f\": {}", called.escape_ascii()))?);
+        }
+        b"v" | b"to" | b"value" => {
+            fields.tells(3, name)?;
+            fields.value = Some(scanner.value()?);
+        }
+        b"from" | b"expected" => {
+            fields.tells(4, name)?;
+            fields.expected = Some(scanner.value()?);
+        }
+        b"seen" => {
+            fields.tells(5, name)?;
+            fields.seen = Some(scanner.value()?);
+        }
+        b"ver" | b"version" => {
+            fields.tells(6, name)?;
+            fields.version = if scanner.is_null() { None } else { Some(scanner.value()?) };
+        }
+        b"inv" | b"invoke" => {
+            fields.tells(7, name)?;
+            fields.invoke = Some(time(scanner)?);
+        }
+        b"ret" | b"return" => {
+            fields.tells(8, name)?;
+            fields.ret = Some(if scanner.is_null() { NEVER } else { time(scanner)? });
+        }
+        b"r" | b"result" => {
+            fields.tells(9, name)?;
+            fields.outcome = Some(match &*scanner.string()? {
+                b"ok" => Outcome::Ok,
+                b"fail" => Outcome::Fail,
+                b"info" => Outcome::Unknown,
+                other => return Err(format!("unknown \"r\": {}", other.escape_ascii())),
+            });
+        }
+        b"level" => {
+            fields.tells(10, name)?;
+            let name = scanner.string()?;
+            let level = std::str::from_utf8(&name).ok().and_then(Level::from_name);
+            fields.level = level.ok_or_else(|| format!("unknown level: {}", name.escape_ascii()))?;
+        }
+        b"final" => {
+            fields.tells(11, name)?;
+            fields.is_final = scanner.value()? == Value::token("true");
+        }
+        b"error" => {
+            fields.tells(12, name)?;
+            fields.error = if scanner.is_null() { None } else { Some(scanner.value()?) };
+        }
+        b"quorate_history" => {
+            fields.tells(13, name)?;
+            fields.header().is_first = true;
+            match scanner.integer()? {
+                1 => {}
+                version => return Err(format!("history version {version} is not known here")),
+            }
+        }
+        b"clock" => {
+            fields.tells(14, name)?;
+            let name = scanner.string()?;
+            let clock = std::str::from_utf8(&name).ok().and_then(Clock::from_name);
+            fields.header().clock = Some(clock.ok_or_else(|| format!("unknown clock: {}", name.escape_ascii()))?);
+        }
+        b"failed_cas" => {
+            fields.tells(15, name)?;
+            fields.header().meaning.failed_cas = match &*scanner.string()? {
+                b"never" => FailedCas::Never,
+                b"mismatch" => FailedCas::Mismatch,
+                other => return Err(format!("unknown failed_cas: {}", other.escape_ascii())),
+            };
+        }
+        b"init" => {
+            fields.tells(16, name)?;
+            fields.header().meaning.init = scanner.value()?;
+        }
+        _ => {
+            fields.foreign |= fields.fields == 1 && name.starts_with(b"x-");
+            scanner.skip_value()?;
+        }
+    }
+    Ok(())
+}
+
+fn time(scanner: &mut Scanner<'_>) -> Result<Time, String> {
+    let time = scanner.integer()?;
+    if (TIME_MIN..NEVER).contains(&time) { Ok(time) } else { Err(format!("time {time} is out of range")) }
+}
+
+/// A client or key: text, or a number.
+fn name_of(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> {
+    if scanner.is_string() {
+        let name = scanner.string()?;
+        if let Some(number) = names.known(&name) {
+            return Ok(number);
+        }
+        return match std::str::from_utf8(&name) {
+            Ok(name) => Ok(names.number(name)),
+            Err(_) => Err("a client or key is not UTF-8".to_string()),
+        };
+    }
+    match scanner.value()? {
+        Value::Int(number) => Ok(names.number(&number.to_string())),
+        value => match value.as_bytes().map(|bytes| std::str::from_utf8(bytes)) {
+            Some(Ok(text)) => Ok(names.number(text)),
+            Some(Err(_)) => Ok(names.number(&value.to_string())),
+            None => Err("a client or key is a text or a number".to_string()),
+        },
+    }
+}

@@ -1,0 +1,353 @@
+//! Writers: a history as a file.
+
+use std::fmt::Write as _;
+use std::io::{self, Write};
+
+use crate::Value;
+use crate::format::base64::encode_base64;
+pub(crate) use crate::format::print::put_text;
+use crate::format::print::{EDN_MARK, edn};
+use crate::history::value::FastSet;
+use crate::history::{
+    FailedCas, History, Kind, Level, Meaning, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time,
+};
+
+/// Writes a history in our own form, a header and one line per operation.
+pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
+    let mut line = format!("{{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"{}\"", history.clock().name());
+    if history.meaning().failed_cas == FailedCas::Never {
+        line.push_str(",\"failed_cas\":\"never\"");
+    }
+    if !history.meaning().init.is_absent() {
+        line.push_str(",\"init\":");
+        put_value(&history.meaning().init, &mut line);
+    }
+    writeln!(to, "{line}}}")?;
+    for operation in history.operations() {
+        line.clear();
+        write_operation(history, operation, &mut line);
+        line.push('\n');
+        to.write_all(line.as_bytes())?;
+    }
+    to.flush()
+}
+
+/// Writes a history as Jepsen EDN: one map per event, in the order of time, keys as independent `[key value]` pairs.
+///
+/// Judged again it has the same verdict. For that the first line, a comment, tells what EDN has no words for (what nil
+/// reads and failed swaps mean, what keys hold at first, that events of one time are concurrent), and events carry what
+/// Jepsen's have not (`:version`, `:level`, `:seen`, `:client` where a client goes on as another process). Other checkers
+/// do not know these: there a verdict may be weaker. Times become nanoseconds, as Jepsen has them, where they fit.
+///
+/// # Errors
+/// Of kind `InvalidInput` if the history has no such form, with the reason.
+pub fn write_jepsen_edn(history: &History, to: impl Write) -> io::Result<()> {
+    fits_edn(history).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))?;
+    write_edn(history, history.meaning(), to)
+}
+
+/// Why a history cannot be written as EDN and have the same verdict there.
+pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
+    let ok_reads = |value: Value| {
+        let is_one =
+            move |read: &&Operation| read.kind == Kind::Read && read.outcome == Outcome::Ok && read.value == value;
+        history.operations().iter().find(is_one)
+    };
+    if let (Some(any), Some(absent)) = (ok_reads(Value::Any), ok_reads(Value::Absent)) {
+        return Err(format!(
+            "one read did not say what it saw (line {}), another saw that nothing was there (line {}), and EDN has nil for both",
+            any.line, absent.line
+        ));
+    }
+    if history.keys().len() > 1
+        && let Some(txn) = history.operations().iter().find(|operation| operation.kind == Kind::Txn)
+    {
+        return Err(format!(
+            "a transaction stands beside other keys (line {}), which EDN tells apart by [k v]",
+            txn.line
+        ));
+    }
+    match history.operations().iter().find(|operation| holds_any(&operation.value)) {
+        Some(operation) => Err(format!("a value holds one that nobody knows (line {})", operation.line)),
+        None => Ok(()),
+    }
+}
+
+/// Is part of a value unknown?
+fn holds_any(value: &Value) -> bool {
+    let is_any = |value: &Value| *value == Value::Any || holds_any(value);
+    match value {
+        Value::List(items) | Value::Set(items) => items.iter().any(is_any),
+        Value::Map(entries) => entries.iter().any(|(name, value)| is_any(name) || is_any(value)),
+        _ => false,
+    }
+}
+
+/// The events of a history as EDN has them: what happens at one time ends first where its client goes on at once, else
+/// begins first, so that whoever goes by order alone sees what overlaps.
+fn events(history: &History) -> Vec<(Time, u8, u32, bool)> {
+    let begins: FastSet<(u32, u64)> =
+        history.operations().iter().map(|operation| (operation.client.0, operation.invoke as u64)).collect();
+    let mut events = Vec::with_capacity(history.len() * 2);
+    for (id, operation) in history.operations().iter().enumerate() {
+        events.push((operation.invoke, 1, id as u32, false));
+        if operation.end() == NEVER {
+            continue;
+        }
+        let goes_on = begins.contains(&(operation.client.0, operation.ret as u64));
+        let rank = match operation.invoke == operation.ret {
+            true => 1,
+            false if goes_on => 0,
+            false => 2,
+        };
+        events.push((operation.ret, rank, id as u32, true));
+    }
+    events.sort_unstable();
+    events
+}
+
+/// The same, for a history that fits, with what its form means.
+pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write) -> io::Result<()> {
+    // What has no room in nanoseconds keeps its own unit: the order is what matters.
+    let tick_ns = history.clock().tick_ns();
+    let fits = |time: Time| time.checked_mul(tick_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
+    let ends = |operation: &Operation| fits(operation.invoke) && (operation.end() == NEVER || fits(operation.ret));
+    let factor = if history.operations().iter().all(ends) { tick_ns } else { 1 };
+    let any = history.operations().iter().any(|read| read.kind == Kind::Read && read.value == Value::Any);
+    let nil = if any { "any" } else { "absent" };
+    let failed_cas = match meaning.failed_cas {
+        FailedCas::Mismatch => "mismatch",
+        FailedCas::Never => "never",
+    };
+    writeln!(to, "{EDN_MARK}order=times nil={nil} failed-cas={failed_cas} init={}", edn(&meaning.init))?;
+    let tuples = !history.operations().iter().any(|operation| operation.kind == Kind::Txn);
+    // A process that is busy, or whose last call never ended, is left to that: its client goes on as another one.
+    let mut process: Vec<u32> = (0..history.clients().len() as u32).collect();
+    let mut next_process = process.len() as u32;
+    let mut busy = vec![false; process.len()];
+    let mut process_of = vec![0; history.len()];
+    for (index, (time, _, id, is_end)) in events(history).into_iter().enumerate() {
+        let operation = history.operation(id);
+        let client = operation.client.0 as usize;
+        if is_end {
+            busy[client] &= process_of[id as usize] != process[client];
+        } else {
+            if busy[client] {
+                process[client] = next_process;
+                next_process += 1;
+            }
+            process_of[id as usize] = process[client];
+            busy[client] = true;
+        }
+        let phase = match operation.outcome {
+            _ if !is_end => "invoke",
+            Outcome::Ok => "ok",
+            Outcome::Fail => "fail",
+            Outcome::Unknown => "info",
+        };
+        let (called, value) = called(operation, is_end);
+        let mut shown = String::new();
+        if tuples {
+            shown.push('[');
+            put_text(history.key_name(operation.key), &mut shown);
+            shown.push_str(&format!(" {value}]"));
+        } else {
+            shown.push_str(&value);
+        }
+        let (process, time) = (process_of[id as usize], time * factor);
+        let more = more(operation, is_end, (process != operation.client.0).then_some(operation.client.0));
+        writeln!(
+            to,
+            "{{:process {process}, :type :{phase}, :f :{called}, :value {shown}, :time {time}, :index {index}{more}}}"
+        )?;
+    }
+    to.flush()
+}
+
+/// The name of a call and its value, as Jepsen has them.
+fn called(operation: &Operation, is_end: bool) -> (&'static str, String) {
+    let value = || edn(&operation.value);
+    let known = || if is_end && operation.outcome == Outcome::Ok { value() } else { "nil".to_string() };
+    match operation.kind {
+        Kind::Read => ("read", known()),
+        Kind::Write => ("write", value()),
+        Kind::Cas => ("cas", format!("[{} {}]", edn(operation.expected()), value())),
+        Kind::Append | Kind::Add | Kind::Remove | Kind::Enqueue | Kind::Txn | Kind::Send => {
+            (operation.kind.name(), value())
+        }
+        Kind::Dequeue | Kind::Acquire | Kind::Release | Kind::Drain | Kind::Poll | Kind::Generate => {
+            (operation.kind.name(), known())
+        }
+    }
+}
+
+/// The fields that few events have.
+fn more(operation: &Operation, is_end: bool, client: Option<u32>) -> String {
+    let mut more = String::new();
+    if let Some(client) = client {
+        more.push_str(&format!(", :client {client}"));
+    }
+    if operation.is_final {
+        more.push_str(", :final? true");
+    }
+    if operation.level != Level::Unspecified {
+        more.push_str(&format!(", :level :{}", operation.level.name()));
+    }
+    let ended = |value| if is_end { value } else { None };
+    if let Some(version) = operation.version().filter(|_| is_end || operation.end() == NEVER) {
+        more.push_str(&format!(", :version {}", edn(version)));
+    }
+    if let Some(seen) = ended(operation.seen()) {
+        more.push_str(&format!(", :seen {}", edn(seen)));
+    }
+    if let Some(error) = operation.error().filter(|_| is_end) {
+        more.push_str(", :error ");
+        put_text(error, &mut more);
+    }
+    more
+}
+
+/// Puts the line of one operation at the end of `line`.
+fn write_operation(history: &History, operation: &Operation, line: &mut String) {
+    let called =
+        if operation.kind == Kind::Write && operation.value.is_absent() { "del" } else { operation.kind.name() };
+    line.push_str("{\"p\":");
+    put_text(history.client_name(operation.client), line);
+    line.push_str(",\"f\":\"");
+    line.push_str(called);
+    line.push_str("\",\"k\":");
+    put_text(history.key_name(operation.key), line);
+    match operation.kind {
+        Kind::Cas => {
+            line.push_str(",\"from\":");
+            put_value(operation.expected(), line);
+            line.push_str(",\"to\":");
+            put_value(&operation.value, line);
+        }
+        Kind::Write if operation.value.is_absent() => {}
+        kind if kind.needs_no_value() && (operation.outcome != Outcome::Ok || kind == Kind::Release) => {}
+        _ => {
+            line.push_str(",\"v\":");
+            put_value(&operation.value, line);
+        }
+    }
+    if let Some(seen) = operation.seen() {
+        line.push_str(",\"seen\":");
+        put_value(seen, line);
+    }
+    let result = match operation.outcome {
+        Outcome::Ok => "ok",
+        Outcome::Fail => "fail",
+        Outcome::Unknown => "info",
+    };
+    let ret = if operation.end() == NEVER { "null".to_string() } else { operation.ret.to_string() };
+    line.push_str(&format!(",\"inv\":{},\"ret\":{ret},\"r\":\"{result}\"", operation.invoke));
+    if let Some(version) = operation.version() {
+        line.push_str(",\"ver\":");
+        put_value(version, line);
+    }
+    if let Some(error) = operation.error() {
+        line.push_str(",\"error\":");
+        put_text(error, line);
+    }
+    if operation.is_final {
+        line.push_str(",\"final\":true");
+    }
+    if operation.level != Level::Unspecified {
+        line.push_str(",\"level\":\"");
+        line.push_str(operation.level.name());
+        line.push('"');
+    }
+    line.push('}');
+}
+
+/// A value as JSON.
+pub(crate) fn put_value(value: &Value, line: &mut String) {
+    match value {
+        Value::Absent => line.push_str("null"),
+        Value::Any => line.push_str("{\"any\":1}"),
+        Value::Int(number) => line.push_str(&number.to_string()),
+        Value::Token(token) if is_json(token) => line.push_str(token),
+        Value::Token(token) => {
+            line.push_str("{\"edn\":");
+            put_text(token, line);
+            line.push('}');
+        }
+        Value::Fill { byte, len } => line.push_str(&format!("{{\"fill\":{byte},\"len\":{len}}}")),
+        Value::Short(_) | Value::Long(_) => {
+            let bytes = value.as_bytes().expect("both variants are byte strings");
+            match std::str::from_utf8(bytes) {
+                Ok(text) => put_text(text, line),
+                Err(_) => line.push_str(&format!("{{\"b64\":\"{}\"}}", encode_base64(bytes))),
+            }
+        }
+        Value::List(items) => put_items(items, line),
+        Value::Set(items) => {
+            line.push_str("{\"set\":");
+            put_items(items, line);
+            line.push('}');
+        }
+        Value::Map(entries) => {
+            line.push_str("{\"map\":[");
+            for (at, (name, value)) in entries.iter().enumerate() {
+                line.push_str(if at > 0 { ",[" } else { "[" });
+                put_value(name, line);
+                line.push(',');
+                put_value(value, line);
+                line.push(']');
+            }
+            line.push_str("]}");
+        }
+    }
+}
+
+/// Is a token one in JSON too, and the same when it is read back?
+fn is_json(token: &str) -> bool {
+    let is_number = token.starts_with(|first: char| first.is_ascii_digit() || first == '-')
+        && token.ends_with(|last: char| last.is_ascii_digit())
+        && token.parse::<f64>().is_ok()
+        && !token.ends_with(".0");
+    is_number || matches!(token, "true" | "false")
+}
+
+fn put_items(items: &[Value], line: &mut String) {
+    line.push('[');
+    for (at, item) in items.iter().enumerate() {
+        if at > 0 {
+            line.push(',');
+        }
+        put_value(item, line);
+    }
+    line.push(']');
+}
+
+/// One operation as a JSON object with its number, line and words.
+pub(crate) fn put_operation(history: &History, id: OperationId, json: &mut String) {
+    let operation = history.operation(id);
+    let called = operation.kind.name();
+    let _ = write!(json, "{{\"id\":{id},\"line\":{},\"p\":", operation.line);
+    put_text(history.client_name(operation.client), json);
+    let _ = write!(json, ",\"f\":\"{called}\",\"k\":");
+    put_text(history.key_name(operation.key), json);
+    json.push_str(",\"v\":");
+    put_value(&operation.value, json);
+    if operation.kind == Kind::Cas {
+        json.push_str(",\"from\":");
+        put_value(operation.expected(), json);
+    }
+    if let Some(seen) = operation.seen() {
+        json.push_str(",\"seen\":");
+        put_value(seen, json);
+    }
+    if let Some(version) = operation.version() {
+        json.push_str(",\"ver\":");
+        put_value(version, json);
+    }
+    let result = match operation.outcome {
+        Outcome::Ok => "ok",
+        Outcome::Fail => "fail",
+        Outcome::Unknown => "info",
+    };
+    let ret = if operation.end() == NEVER { "null".to_string() } else { operation.ret.to_string() };
+    let _ = write!(json, ",\"inv\":{},\"ret\":{ret},\"r\":\"{result}\"}}", operation.invoke);
+}

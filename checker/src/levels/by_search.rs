@@ -1,0 +1,202 @@
+//! One order that respects each client's own, for any object: a search within the budget.
+//!
+//! NP-complete in general, so what is promised is a budget and `unknown` when it ends. Depth first with a memory of what
+//! was tried: how far each client has gone, which calls of unknown outcome were used, what each key holds. Calls that only
+//! look are taken as soon as they are legal, which is never worse. Of calls of unknown outcome that are alike, only the
+//! first is tried.
+
+use super::{Broken, STATES_MAX, Unjudged};
+use crate::explain::describe;
+use crate::history::value::FastSet;
+use crate::history::{History, KeyId, OperationId, Outcome};
+use crate::linearizable::search::Clock;
+use crate::model::rules::Rules;
+use crate::model::{self, AnyModel, Model};
+use crate::options::Options;
+
+/// One call, and what must have been taken before it.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    id: OperationId,
+    /// Which of the keys that are judged.
+    key: u32,
+    op: u32,
+    pure: bool,
+}
+
+/// A call of unknown outcome: it may be taken once its client has gone so far.
+#[derive(Clone, Copy, Debug)]
+struct Optional {
+    step: Step,
+    client: u32,
+    after: u32,
+}
+
+struct Search<'a> {
+    history: &'a History,
+    models: Vec<AnyModel>,
+    sessions: Vec<Vec<Step>>,
+    optional: Vec<Optional>,
+}
+
+/// Where a search stands: how far each client has gone, which optional calls were used, what each key holds.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Place {
+    next: Vec<u32>,
+    used: Vec<u64>,
+    held: Vec<u32>,
+}
+
+impl Place {
+    fn bytes(&self) -> usize {
+        // Twice: once in the memory, once where it waits; with what the lists themselves take.
+        2 * (size_of::<Place>() + self.next.len() * 4 + self.used.len() * 8 + self.held.len() * 4 + 64)
+    }
+}
+
+/// An order that respects each client's own, over the operations of these keys.
+pub(crate) fn judge(
+    history: &History,
+    options: &Options,
+    keys: &[KeyId],
+    clock: &Clock,
+) -> Result<Vec<OperationId>, Unjudged> {
+    let mut search = Search::new(history, options, keys)?;
+    search.run(clock)
+}
+
+impl<'a> Search<'a> {
+    fn new(history: &'a History, options: &Options, keys: &[KeyId]) -> Result<Self, Unjudged> {
+        let rules = Rules { eventual_too: true, ..options.rules() };
+        let by_key = history.by_key();
+        let mut search = Search { history, models: Vec::new(), sessions: Vec::new(), optional: Vec::new() };
+        let mut steps: Vec<Step> = Vec::new();
+        for (number, key) in keys.iter().enumerate() {
+            let ids = by_key.of(*key);
+            let kind = options.model.resolved(history, ids);
+            let (model, calls) = model::compile(history, ids, &rules, kind)
+                .map_err(|_| Unjudged::Unknown("a call that the model does not know"))?;
+            search.models.push(model);
+            let key = number as u32;
+            steps.extend(calls.iter().map(|call| Step { id: call.id, key, op: call.op, pure: call.pure }));
+        }
+        steps.sort_by_key(|step| {
+            let operation = history.operation(step.id);
+            // At one time, what may have happened at any later one begins before what is over.
+            (operation.invoke, operation.outcome != Outcome::Unknown, operation.end(), step.id)
+        });
+        search.sessions = vec![Vec::new(); history.clients().len()];
+        let mut ended = vec![i64::MIN; history.clients().len()];
+        for step in steps {
+            let operation = history.operation(step.id);
+            let client = operation.client.0;
+            let session = &mut search.sessions[client as usize];
+            if operation.invoke < ended[client as usize] {
+                return Err(Unjudged::Unknown("a client had two operations open at once"));
+            }
+            if operation.outcome == Outcome::Unknown {
+                search.optional.push(Optional { step, client, after: session.len() as u32 });
+            } else {
+                session.push(step);
+                ended[client as usize] = operation.ret;
+            }
+        }
+        Ok(search)
+    }
+
+    fn run(&mut self, clock: &Clock) -> Result<Vec<OperationId>, Unjudged> {
+        let mut place = Place {
+            next: vec![0; self.sessions.len()],
+            used: vec![0; self.optional.len().div_ceil(64)],
+            held: self.models.iter_mut().map(Model::initial).collect(),
+        };
+        let all: usize = self.sessions.iter().map(Vec::len).sum();
+        let mut order: Vec<OperationId> = Vec::new();
+        self.take_pure(&mut place, &mut order);
+        let mut seen: FastSet<Place> = FastSet::default();
+        let mut farthest = (0, place.clone());
+        let (mut states, mut bytes) = (0u64, 0usize);
+        // What waits, each with how long the order was before it and what it begins with.
+        let mut stack: Vec<(usize, OperationId, Place)> = Vec::new();
+        loop {
+            let required = place.next.iter().map(|next| *next as usize).sum::<usize>();
+            if required == all {
+                return Ok(order);
+            }
+            if required >= farthest.0 {
+                farthest = (required, place.clone());
+            }
+            states += 1;
+            let held = bytes + stack.len() * place.bytes() + self.models.iter().map(Model::bytes).sum::<usize>();
+            if states > STATES_MAX || clock.ended(states, held).is_some() {
+                return Err(Unjudged::Unknown("the budget ended"));
+            }
+            if !seen.contains(&place) {
+                bytes += place.bytes();
+                self.push_choices(&place, order.len(), &mut stack);
+                seen.insert(place);
+            }
+            let Some((len, id, next)) = stack.pop() else {
+                return Err(Unjudged::Broken(self.broken(&farthest.1)));
+            };
+            place = next;
+            order.truncate(len);
+            order.push(id);
+            self.take_pure(&mut place, &mut order);
+        }
+    }
+
+    /// Everything that may come next; what was called first is tried first, what may never have happened last.
+    fn push_choices(&mut self, place: &Place, len: usize, stack: &mut Vec<(usize, OperationId, Place)>) {
+        let mut alike: FastSet<(u32, u32)> = FastSet::default();
+        for number in 0..self.optional.len() {
+            let Optional { step, client, after } = self.optional[number];
+            let is_used = place.used[number / 64] >> (number % 64) & 1 == 1;
+            if is_used || place.next[client as usize] < after || !alike.insert((step.key, step.op)) {
+                continue;
+            }
+            let held = place.held[step.key as usize];
+            let Some(state) = self.models[step.key as usize].step(held, step.op).filter(|state| *state != held) else {
+                continue;
+            };
+            let mut next = place.clone();
+            next.used[number / 64] |= 1 << (number % 64);
+            next.held[step.key as usize] = state;
+            stack.push((len, step.id, next));
+        }
+        let mut choices: Vec<(OperationId, Place)> = Vec::new();
+        for session in 0..self.sessions.len() {
+            let Some(step) = self.sessions[session].get(place.next[session] as usize).copied() else { continue };
+            let Some(state) = self.models[step.key as usize].step(place.held[step.key as usize], step.op) else {
+                continue;
+            };
+            let mut next = place.clone();
+            next.next[session] += 1;
+            next.held[step.key as usize] = state;
+            choices.push((step.id, next));
+        }
+        choices.sort_by_key(|(id, _)| std::cmp::Reverse((self.history.operation(*id).invoke, *id)));
+        stack.extend(choices.into_iter().map(|(id, next)| (len, id, next)));
+    }
+
+    fn take_pure(&mut self, place: &mut Place, order: &mut Vec<OperationId>) {
+        for session in 0..self.sessions.len() {
+            while let Some(step) = self.sessions[session].get(place.next[session] as usize)
+                && step.pure
+                && self.models[step.key as usize].step(place.held[step.key as usize], step.op).is_some()
+            {
+                place.next[session] += 1;
+                order.push(step.id);
+            }
+        }
+    }
+
+    fn broken(&self, place: &Place) -> Broken {
+        const NAMED_MAX: usize = 8;
+        let stuck = self.sessions.iter().zip(&place.next).filter_map(|(session, next)| session.get(*next as usize));
+        let operations: Vec<OperationId> = stuck.map(|step| step.id).take(NAMED_MAX).collect();
+        let first = operations.first().map(|id| describe(self.history, *id)).unwrap_or_default();
+        let words = format!("no one order fits every client's own; the farthest got stuck before: {first}");
+        Broken { words, operations }
+    }
+}

@@ -1,0 +1,300 @@
+//! Session order and reads-from, and the causal order they make.
+//!
+//! A node is an operation that matters: a write that happened, or an answer that shows one. Each has a vector clock
+//! over sessions, so that "causally before" is one comparison. An operation of unknown outcome ends no session: it
+//! stands in one of its own, behind what its client had done before.
+
+use super::Broken;
+use super::observed_writes::{Shown, Unrelated};
+use super::table::Object;
+use super::topological::{Node, topological};
+use crate::explain::describe;
+use crate::history::value::FastMap;
+use crate::history::{History, KeyId, Kind, OperationId, Outcome};
+use crate::model::read_groups::NONE;
+use crate::model::rules::Rules;
+use crate::options::Options;
+
+/// Which answers show which writes, and what came causally before what.
+pub(crate) struct Relation<'a> {
+    pub(crate) history: &'a History,
+    /// In an order that respects causality, unless that has a cycle.
+    pub(crate) nodes: Vec<OperationId>,
+    pub(crate) key: Vec<KeyId>,
+    pub(crate) session: Vec<u32>,
+    /// Position in its session, from 1.
+    pub(crate) index: Vec<u32>,
+    /// The node before it in its client's order.
+    pub(crate) before: Vec<Node>,
+    /// The write it shows; `None` if it shows none.
+    pub(crate) shows: Vec<Option<Node>>,
+    /// Where an answer shows several writes, all of them: what was there at first or the write of the whole in front.
+    pub(crate) parts: FastMap<Node, Vec<Node>>,
+    /// For levels of one order: the write that must stand directly before. For an answer that is the last that it shows, for
+    /// an append that somebody saw what it was appended to.
+    pub(crate) follows: Vec<Option<Node>>,
+    /// Two answers that show one append behind different texts: one order cannot have both.
+    pub(crate) clash: Option<Broken>,
+    pub(crate) is_write: Vec<bool>,
+    pub(crate) sessions: usize,
+    /// Writes of a key by session, in session order.
+    pub(crate) writes: FastMap<KeyId, Vec<(u32, Vec<Node>)>>,
+    /// Failed swaps that tell only what the value was not: they stand nowhere here.
+    pub(crate) leaves_out: usize,
+    clocks: Vec<u32>,
+    /// Nodes on a causal cycle, if there is one.
+    pub(crate) cycle: Option<Vec<Node>>,
+}
+
+impl<'a> Relation<'a> {
+    pub(crate) fn new(history: &'a History, options: &Options) -> Result<Self, Unrelated> {
+        Self::build(history, options, false)
+    }
+
+    /// With the writes of unknown outcome that nobody observed: a final dump may still show them.
+    pub(crate) fn of_all_writes(history: &'a History, options: &Options) -> Result<Self, Unrelated> {
+        Self::build(history, options, true)
+    }
+
+    fn build(history: &'a History, options: &Options, all_writes: bool) -> Result<Self, Unrelated> {
+        let rules = Rules { eventual_too: true, ..options.rules() };
+        let by_key = history.by_key();
+        let mut shown = Shown::of(history.len());
+        let mut unknown = None;
+        for key in 0..by_key.keys() as u32 {
+            let ids = by_key.of(KeyId(key));
+            let related = match Object::of(history, ids, options.model) {
+                Object::Register => shown.relate_register(history, ids, &rules),
+                Object::Text => shown.relate_text(history, ids, &rules),
+                Object::GrowOnlySet => shown.relate_set(history, ids, &rules),
+                _ => Err(Unrelated::Unknown("it is not known which calls an answer of this object shows")),
+            };
+            match related {
+                Ok(()) => {}
+                // What nobody wrote is told before what is not known.
+                Err(Unrelated::Unknown(words)) => unknown = unknown.or(Some(words)),
+                Err(thin_air) => return Err(thin_air),
+            }
+        }
+        if let Some(words) = unknown {
+            return Err(Unrelated::Unknown(words));
+        }
+        let Shown { last: writer_of, parts, mut matters, leaves_out } = shown;
+        if all_writes {
+            for (operation, matters) in history.operations().iter().zip(&mut matters) {
+                *matters |= operation.outcome == Outcome::Unknown && matches!(operation.kind, Kind::Write | Kind::Cas);
+            }
+        }
+        let mut relation = Relation {
+            history,
+            nodes: Vec::new(),
+            key: Vec::new(),
+            session: Vec::new(),
+            index: Vec::new(),
+            before: Vec::new(),
+            shows: Vec::new(),
+            parts: FastMap::default(),
+            follows: Vec::new(),
+            clash: None,
+            is_write: Vec::new(),
+            sessions: history.clients().len(),
+            writes: FastMap::default(),
+            leaves_out,
+            clocks: Vec::new(),
+            cycle: None,
+        };
+        relation.place(&matters)?;
+        if relation.nodes.len().saturating_mul(relation.sessions) > options.budget.bytes / 4 {
+            return Err(Unrelated::Unknown("the vector clocks do not fit into the budget of memory"));
+        }
+        let mut node_of = vec![NONE; history.len()];
+        for (node, id) in relation.nodes.iter().enumerate() {
+            node_of[*id as usize] = node as Node;
+        }
+        let node = |id: OperationId| if id == NONE { NONE } else { node_of[id as usize] };
+        relation.shows = relation.nodes.iter().map(|id| writer_of[*id as usize].map(node)).collect();
+        for (id, parts) in parts.into_iter().filter(|(id, _)| matters[*id as usize]) {
+            relation.parts.insert(node(id), parts.into_iter().map(node).collect());
+        }
+        relation.put_appends_in_order();
+        relation.list_writes();
+        relation.tick();
+        Ok(relation)
+    }
+
+    /// Puts the operations that matter into sessions.
+    fn place(&mut self, matters: &[bool]) -> Result<(), Unrelated> {
+        let mut ids: Vec<OperationId> = (0..self.history.len() as u32).filter(|id| matters[*id as usize]).collect();
+        ids.sort_by_key(|id| {
+            let operation = self.history.operation(*id);
+            (operation.invoke, operation.outcome != Outcome::Unknown, operation.end())
+        });
+        let clients = self.history.clients().len();
+        let mut last: Vec<(Node, u32, i64)> = vec![(NONE, 0, i64::MIN); clients];
+        for id in ids {
+            let operation = self.history.operation(id);
+            let (before, count, ended) = last[operation.client.0 as usize];
+            if operation.invoke < ended {
+                return Err(Unrelated::Unknown("a client had two operations open at once"));
+            }
+            let node = self.nodes.len() as Node;
+            self.nodes.push(id);
+            self.key.push(operation.key);
+            self.before.push(before);
+            self.is_write.push(operation.kind != Kind::Read && operation.outcome != Outcome::Fail);
+            if operation.outcome == Outcome::Unknown {
+                self.session.push(self.sessions as u32);
+                self.index.push(1);
+                self.sessions += 1;
+            } else {
+                self.session.push(operation.client.0);
+                self.index.push(count + 1);
+                last[operation.client.0 as usize] = (node, count + 1, operation.ret);
+            }
+        }
+        Ok(())
+    }
+
+    /// In one order of a key, what an answer shows stands in one run: so each append follows what stands before it there.
+    fn put_appends_in_order(&mut self) {
+        self.follows = self.shows.clone();
+        let mut answers: Vec<Node> =
+            self.parts.keys().copied().filter(|node| self.shows[*node as usize].is_some()).collect();
+        answers.sort_unstable();
+        let mut first: FastMap<Node, Node> = FastMap::default();
+        for node in answers {
+            for pair in self.parts[&node].windows(2) {
+                let (before, append) = (pair[0], pair[1]);
+                match self.follows[append as usize].replace(before) {
+                    Some(other) if other != before && self.clash.is_none() => {
+                        let words = format!(
+                            "{}, and {}: one has {} behind {}, the other behind {}",
+                            self.show(node),
+                            self.show(first[&append]),
+                            self.show(append),
+                            self.show(before),
+                            self.show(other)
+                        );
+                        self.clash = Some(self.broken(words, &[node, first[&append], append]));
+                    }
+                    _ => {
+                        first.entry(append).or_insert(node);
+                    }
+                }
+            }
+        }
+    }
+
+    /// What a node read from; what was there at first is [`NONE`].
+    pub(crate) fn reads(&self, node: Node) -> &[Node] {
+        match self.parts.get(&node) {
+            Some(parts) => parts,
+            None => self.shows[node as usize].as_slice(),
+        }
+    }
+
+    /// The latest of each session among what a node read from: with the order of sessions these stand for all.
+    pub(crate) fn latest_reads(&self, node: Node) -> Vec<Node> {
+        let mut latest: FastMap<u32, Node> = FastMap::default();
+        for read in self.reads(node).iter().copied().filter(|read| *read != NONE) {
+            let last = latest.entry(self.session[read as usize]).or_insert(read);
+            if self.index[*last as usize] < self.index[read as usize] {
+                *last = read;
+            }
+        }
+        let mut latest: Vec<Node> = latest.into_values().collect();
+        latest.sort_unstable();
+        latest
+    }
+
+    /// The writes of the key of a node that lie at or before a position of their session.
+    pub(crate) fn writes_until(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
+        let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
+        of_key.iter().flat_map(move |(session, nodes)| {
+            let until = until(*session);
+            let end = nodes.partition_point(|node| self.index[*node as usize] <= until);
+            nodes[..end].iter().copied()
+        })
+    }
+
+    fn list_writes(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.is_write[node] {
+                let of_key = self.writes.entry(self.key[node]).or_default();
+                match of_key.iter_mut().find(|(session, _)| *session == self.session[node]) {
+                    Some((_, nodes)) => nodes.push(node as Node),
+                    None => of_key.push((self.session[node], vec![node as Node])),
+                }
+            }
+        }
+    }
+
+    /// Vector clocks in causal order.
+    fn tick(&mut self) {
+        let count = self.nodes.len();
+        let reads: Vec<(Node, Node)> = (0..count as Node)
+            .flat_map(|node| {
+                let alone = self.shows[node as usize].filter(|_| !self.parts.contains_key(&node));
+                let several = if alone.is_none() { self.latest_reads(node) } else { Vec::new() };
+                alone.into_iter().chain(several).map(move |read| (read, node))
+            })
+            .filter(|(read, _)| *read != NONE)
+            .collect();
+        let sessions = (0..count as Node).map(|node| (self.before[node as usize], node));
+        let edges = sessions.filter(|(from, _)| *from != NONE).chain(reads.iter().copied());
+        let order = match topological(count, edges) {
+            Ok(order) => order,
+            Err(cycle) => {
+                self.cycle = Some(cycle);
+                return;
+            }
+        };
+        let width = self.sessions;
+        self.clocks = vec![0; count * width];
+        for node in order {
+            let own = reads.partition_point(|(_, reader)| *reader < node)
+                ..reads.partition_point(|(_, reader)| *reader <= node);
+            for from in reads[own].iter().map(|(read, _)| *read).chain([self.before[node as usize]]) {
+                if from != NONE {
+                    for session in 0..width {
+                        let theirs = self.clocks[from as usize * width + session];
+                        let own = &mut self.clocks[node as usize * width + session];
+                        *own = theirs.max(*own);
+                    }
+                }
+            }
+            self.clocks[node as usize * width + self.session[node as usize] as usize] = self.index[node as usize];
+        }
+    }
+
+    /// How far into a session this node has seen, itself included.
+    pub(crate) fn seen(&self, node: Node, session: u32) -> u32 {
+        self.clocks[node as usize * self.sessions + session as usize]
+    }
+
+    /// Is `a` causally before `b`? The initial value is before everything.
+    pub(crate) fn is_before(&self, a: Node, b: Node) -> bool {
+        a != b && b != NONE && (a == NONE || self.seen(b, self.session[a as usize]) >= self.index[a as usize])
+    }
+
+    /// The last write of a key in each session that lies at or before a position.
+    pub(crate) fn last_writes(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
+        let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
+        of_key.iter().filter_map(move |(session, nodes)| {
+            let until = until(*session);
+            let at = nodes.partition_point(|node| self.index[*node as usize] <= until);
+            at.checked_sub(1).map(|at| nodes[at])
+        })
+    }
+
+    pub(crate) fn show(&self, node: Node) -> String {
+        if node == NONE { "the initial value".to_string() } else { describe(self.history, self.nodes[node as usize]) }
+    }
+
+    pub(crate) fn broken(&self, words: String, nodes: &[Node]) -> Broken {
+        let mut operations: Vec<OperationId> =
+            nodes.iter().filter(|node| **node != NONE).map(|node| self.nodes[*node as usize]).collect();
+        operations.dedup();
+        Broken { words, operations }
+    }
+}

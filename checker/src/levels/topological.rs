@@ -1,0 +1,56 @@
+//! Orders of nodes that respect edges.
+
+use crate::history::value::FastMap;
+
+/// Number of a node; [`crate::cluster::NONE`] stands for the initial value.
+pub(crate) type Node = u32;
+
+/// The nodes in an order that respects the edges, or the nodes of a cycle.
+pub(crate) fn topological(
+    count: usize,
+    edges: impl Iterator<Item = (Node, Node)> + Clone,
+) -> Result<Vec<Node>, Vec<Node>> {
+    let mut waiting = vec![0u32; count];
+    let mut starts = vec![0usize; count + 1];
+    for (from, to) in edges.clone() {
+        waiting[to as usize] += 1;
+        starts[from as usize + 1] += 1;
+    }
+    for at in 1..=count {
+        starts[at] += starts[at - 1];
+    }
+    let mut fill = starts.clone();
+    let mut targets = vec![0; starts[count]];
+    for (from, to) in edges.clone() {
+        targets[fill[from as usize]] = to;
+        fill[from as usize] += 1;
+    }
+    let mut order: Vec<Node> = (0..count as Node).filter(|node| waiting[*node as usize] == 0).collect();
+    let mut at = 0;
+    while at < order.len() {
+        let node = order[at] as usize;
+        at += 1;
+        for to in &targets[starts[node]..starts[node + 1]] {
+            waiting[*to as usize] -= 1;
+            if waiting[*to as usize] == 0 {
+                order.push(*to);
+            }
+        }
+    }
+    if order.len() == count {
+        return Ok(order);
+    }
+    // Walk backwards along edges between nodes that are left until one comes up twice.
+    let mut into: FastMap<Node, Node> = FastMap::default();
+    for (from, to) in edges.filter(|(from, to)| waiting[*from as usize] > 0 && waiting[*to as usize] > 0) {
+        into.insert(to, from);
+    }
+    let mut node = *into.keys().min().expect("what is left has a cycle");
+    let mut seen = Vec::new();
+    while !seen.contains(&node) {
+        seen.push(node);
+        node = into[&node];
+    }
+    let begin = seen.iter().position(|other| *other == node).expect("just found");
+    Err(seen.split_off(begin))
+}

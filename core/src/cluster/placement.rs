@@ -1,0 +1,284 @@
+//! Where keys live: key -> slot -> partition -> homes. Pure functions over values.
+//!
+//! A *slot* is CRC16 of the key (or of its hashtag) modulo 16,384: Redis Cluster's rule, so every cluster-aware Redis
+//! client already computes it. Slots are cut into Q equal partitions, and an explicit table names each partition's
+//! homes in order. The table is balanced: as *home*, and as *first home*, every node serves within one partition of
+//! the mean where failure domains allow. No two homes of a partition share a region, or else a zone, or else a rack, while
+//! there are enough of them; where it is said how many copies each region has, that many are there.
+//!
+//! The table of a founding is a function of its members alone, so nodes need not exchange it; what becomes of it later is
+//! the business of [`crate::cluster`].
+
+use crate::types::config::Member;
+use crate::types::id::{NodeId, PartitionId};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// How many slots there are.
+pub const SLOTS: u16 = 16_384;
+
+/// CRC16/XMODEM, the checksum of Redis Cluster. `CRC16[n]` is what a byte does to the sum of `n` zero bytes after it, so
+/// that eight bytes are eight independent look-ups: keys may be long, and every message asks for a slot.
+const CRC16: [[u16; 256]; 8] = {
+    let mut tables = [[0u16; 256]; 8];
+    let mut index = 0;
+    while index < 256 {
+        let mut crc = (index as u16) << 8;
+        let mut bit = 0;
+        while bit < 8 {
+            crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            bit += 1;
+        }
+        tables[0][index] = crc;
+        index += 1;
+    }
+    let mut zeros = 1;
+    while zeros < 8 {
+        let mut index = 0;
+        while index < 256 {
+            let before = tables[zeros - 1][index];
+            tables[zeros][index] = (before << 8) ^ tables[0][(before >> 8) as usize];
+            index += 1;
+        }
+        zeros += 1;
+    }
+    tables
+};
+
+fn crc16(bytes: &[u8]) -> u16 {
+    let (eights, rest) = bytes.as_chunks::<8>();
+    let crc = eights.iter().fold(0u16, |crc, bytes| {
+        let [high, low] = crc.to_be_bytes();
+        let mixed = [bytes[0] ^ high, bytes[1] ^ low, bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]];
+        mixed.iter().zip(CRC16.iter().rev()).fold(0, |crc, (&byte, table)| crc ^ table[usize::from(byte)])
+    });
+    rest.iter().fold(crc, |crc, &byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
+}
+
+/// The slot of a key. `{user42}.a` and `{user42}.b` share one: only the part in the first braces counts, unless empty.
+pub fn slot(key: &[u8]) -> u16 {
+    let hashed = hashtag(key).unwrap_or(key);
+    crc16(hashed) % SLOTS
+}
+
+fn hashtag(key: &[u8]) -> Option<&[u8]> {
+    // Most keys have none, and `contains` looks at sixteen bytes at a time.
+    if !key.contains(&b'{') {
+        return None;
+    }
+    let open = key.iter().position(|&byte| byte == b'{')?;
+    let rest = &key[open + 1..];
+    let close = rest.iter().position(|&byte| byte == b'}')?;
+    (close > 0).then(|| &rest[..close])
+}
+
+/// The table partition -> homes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// N: homes for each partition.
+    n: u8,
+    /// `n` homes for each partition, one partition after the other; the first home leads the preference list.
+    homes: Vec<NodeId>,
+}
+
+impl Placement {
+    /// The balanced table of `n` homes for each of so many partitions; so many of them in each region, where any is named.
+    pub fn of(members: &[Member], partitions: u16, n: u8, regions: &BTreeMap<String, u8>) -> Self {
+        assert!((1..=members.len()).contains(&usize::from(n)), "homes are distinct members");
+        let domains = domains(members);
+        let everywhere = (0..members.len()).collect();
+        let within = |region: &String| (0..members.len()).filter(|&at| members[at].region == *region).collect();
+        let mut shares: Vec<(Vec<usize>, u8)> =
+            regions.iter().map(|(region, &copies)| (within(region), copies)).collect();
+        if shares.is_empty() {
+            shares.push((everywhere, n));
+        }
+        let mut load = alloc::vec![Load::default(); members.len()];
+        let mut homes = Vec::with_capacity(usize::from(partitions) * usize::from(n));
+        let mut chosen: Vec<usize> = Vec::with_capacity(usize::from(n));
+        // With how many of the chosen each member shares its region, zone and rack.
+        let mut clashes = alloc::vec![Domains::default(); members.len()];
+        for partition in 0..partitions {
+            chosen.clear();
+            clashes.fill(Domains::default());
+            for (members, copies) in &shares {
+                for _ in 0..*copies {
+                    let next = next_home(members, &clashes, &load, &chosen, partition);
+                    load[next].homes += 1;
+                    chosen.push(next);
+                    for (clash, own) in clashes.iter_mut().zip(&domains) {
+                        (0..own.len())
+                            .for_each(|level| clash[level] += usize::from(own[level] == domains[next][level]));
+                    }
+                }
+            }
+            assert!(chosen.len() == usize::from(n), "regions have n copies in all");
+            // Whoever leads least often among the chosen leads this one.
+            let lead = (0..chosen.len()).min_by_key(|&at| (load[chosen[at]].leads, at)).expect("n is at least 1");
+            chosen.swap(0, lead);
+            load[chosen[0]].leads += 1;
+            homes.extend(chosen.iter().map(|&index| members[index].id));
+        }
+        Self { n, homes }
+    }
+
+    /// The homes of a partition, in order of preference: the first one leads.
+    pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
+        let n = usize::from(self.n);
+        let start = usize::from(partition.0) * n;
+        &self.homes[start..start + n]
+    }
+}
+
+/// The partition of a slot, where so many partitions cut the slot space.
+pub fn partition_of_slot(slot: u16, partitions: u16) -> PartitionId {
+    assert!(slot < SLOTS);
+    PartitionId((u32::from(slot) * u32::from(partitions) / u32::from(SLOTS)) as u16)
+}
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    homes: u32,
+    leads: u32,
+}
+
+/// The failure domains of a member, the widest first.
+type Domains = [usize; 3];
+
+/// Region, zone and rack of each member, as numbers: names are compared once, not for every copy of every partition.
+fn domains(members: &[Member]) -> Vec<Domains> {
+    let mut numbers = BTreeMap::new();
+    let mut number = |name: [&str; 3]| {
+        let next = numbers.len();
+        *numbers.entry(name.map(String::from)).or_insert(next)
+    };
+    let domain = |member: &Member| {
+        let Member { region, zone, rack, .. } = member;
+        [number([region, "", ""]), number([region, zone, ""]), number([region, zone, rack])]
+    };
+    members.iter().map(domain).collect()
+}
+
+/// Of these members the least loaded whose failure domains are not taken yet; domains give way before copies share a node.
+fn next_home(members: &[usize], clashes: &[Domains], load: &[Load], chosen: &[usize], partition: u16) -> usize {
+    // The rotation spreads ties over the members, so that neighbours in the list do not always share partitions.
+    let turn = usize::from(partition) % clashes.len();
+    let rotated = |index: usize| if index < turn { index + clashes.len() - turn } else { index - turn };
+    let free = members.iter().copied().filter(|index| !chosen.contains(index));
+    free.min_by_key(|&index| (clashes[index], load[index].homes, rotated(index)))
+        .expect("there are at least as many members as copies")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::format;
+    use alloc::string::ToString;
+
+    fn members(members: usize, racks: usize) -> Vec<Member> {
+        (0..members).map(|index| Member::new(NodeId(index as u32 + 1), "z", format!("r{}", index % racks))).collect()
+    }
+
+    #[test]
+    fn slots_are_those_of_redis_cluster() {
+        // From the Redis Cluster specification and `CLUSTER KEYSLOT`.
+        assert_eq!(slot(b"123456789"), 0x31c3 % SLOTS);
+        assert_eq!(slot(b"foo"), 12_182);
+        // Eight at a time, and one by one, bit by bit as the polynomial says.
+        let text: Vec<u8> = (0..200u8).map(|at| at.wrapping_mul(37) ^ 0x5a).collect();
+        for length in 0..text.len() {
+            let plain = text[..length].iter().fold(0u16, |crc, &byte| {
+                let mixed = crc ^ u16::from(byte) << 8;
+                (0..8).fold(mixed, |crc, _| if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 })
+            });
+            assert_eq!(crc16(&text[..length]), plain, "{length} bytes");
+        }
+        assert_eq!(slot(b"{foo}.a"), slot(b"foo"));
+        assert_eq!(slot(b"{}foo"), slot(b"{}foo"));
+        assert_ne!(slot(b"{}foo"), slot(b"foo"));
+        assert_eq!(slot(b"a{foo}{bar}"), slot(b"foo"));
+        assert_eq!(slot(b"a{foo"), slot(b"a{foo"));
+    }
+
+    #[test]
+    fn every_node_serves_and_leads_its_share() {
+        for (count, racks, n, partitions) in
+            [(3, 3, 3, 16), (5, 5, 3, 256), (5, 5, 2, 256), (6, 3, 3, 4096), (7, 7, 5, 64)]
+        {
+            let table = Placement::of(&members(count, racks), partitions, n, &BTreeMap::new());
+            let mut homes = alloc::vec![0u32; count];
+            let mut leads = alloc::vec![0u32; count];
+            for partition in 0..partitions {
+                let list = table.homes(PartitionId(partition));
+                let distinct: alloc::collections::BTreeSet<_> = list.iter().collect();
+                assert_eq!(distinct.len(), usize::from(n), "homes are distinct nodes");
+                for home in list {
+                    homes[home.0 as usize - 1] += 1;
+                }
+                leads[list[0].0 as usize - 1] += 1;
+            }
+            let spread = |counts: &[u32]| counts.iter().max().unwrap() - counts.iter().min().unwrap();
+            assert!(spread(&homes) <= 1, "{count} nodes: homes {homes:?}");
+            assert!(spread(&leads) <= 2, "{count} nodes: leads {leads:?}");
+        }
+    }
+
+    #[test]
+    fn copies_avoid_a_common_rack_while_there_are_enough_racks() {
+        let table = Placement::of(&members(9, 3), 256, 3, &BTreeMap::new());
+        for partition in 0..256 {
+            let racks: alloc::collections::BTreeSet<_> =
+                table.homes(PartitionId(partition)).iter().map(|home| (home.0 - 1) % 3).collect();
+            assert_eq!(racks.len(), 3);
+        }
+    }
+
+    #[test]
+    fn copies_are_in_the_regions_that_are_named_or_else_in_as_many_as_there_are() {
+        let mut members = members(9, 9);
+        for (at, member) in members.iter_mut().enumerate() {
+            member.region = ["a", "b", "c"][at % 3].to_string();
+        }
+        for (regions, expected) in [(alloc::vec![("a", 3), ("c", 2)], [3, 0, 2]), (Vec::new(), [2, 2, 1])] {
+            let regions = regions.into_iter().map(|(region, copies)| (region.to_string(), copies)).collect();
+            let table = Placement::of(&members, 64, 5, &regions);
+            for partition in 0..64 {
+                let mut copies = [0; 3];
+                table.homes(PartitionId(partition)).iter().for_each(|home| copies[(home.0 as usize - 1) % 3] += 1);
+                if regions.is_empty() {
+                    copies.sort_unstable_by(|a, b| b.cmp(a));
+                }
+                assert_eq!(copies, expected, "partition {partition}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_table_is_the_same_for_ever() {
+        // Nodes of different builds must agree: a change here is a change of every cluster's layout.
+        let table = Placement::of(&members(5, 5), 16, 3, &BTreeMap::new());
+        let text: alloc::vec::Vec<_> = (0..16)
+            .map(|partition| {
+                let homes: alloc::vec::Vec<_> =
+                    table.homes(PartitionId(partition)).iter().map(|home| home.0.to_string()).collect();
+                homes.concat()
+            })
+            .collect();
+        assert_eq!(
+            text.join(" "),
+            "123 452 345 541 213 123 452 345 541 213 123 452 345 541 213 123",
+            "the layout moved"
+        );
+    }
+
+    #[test]
+    fn equal_partitions_cover_all_slots() {
+        let mut counts = [0u32; 64];
+        for slot in 0..SLOTS {
+            counts[usize::from(partition_of_slot(slot, 64).0)] += 1;
+        }
+        assert!(counts.iter().all(|&count| count == 256));
+    }
+}

@@ -1,0 +1,8 @@
+//! The interface between a node and its host: inputs, effects, timers, storage operations and peer messages.
+
+pub mod effect;
+pub mod input;
+pub mod message;
+pub mod storage_op;
+pub mod timers;
+pub mod wire;

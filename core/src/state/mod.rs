@@ -1,0 +1,11 @@
+//! Node state that several protocols share: clocks, reachability, read leases and Merkle hashes.
+
+pub(crate) mod clock_skew;
+pub(crate) mod clocks;
+pub(crate) mod context;
+pub(crate) mod lease_guard;
+pub(crate) mod merkle;
+pub(crate) mod next_expiry;
+pub(crate) mod reachability;
+pub(crate) mod read_lease;
+pub(crate) mod timestamps;

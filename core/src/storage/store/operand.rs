@@ -1,0 +1,336 @@
+//! An operation as one record of the log, and back. All integers little-endian, but for the ranges:
+//!
+//! ```text
+//! record   steps, one behind the other, at least one
+//! step     1 | row | length u32 | record                     merge
+//!          2 | row | length u32 | bytes                      put
+//!          3 | row                                           delete
+//!          4 | range | bytes_max u32 | 0, or 1 and a key     delete range
+//!          5 | length u32 | a `Fact`, postcard               fact
+//!          6 | row | values_max u16 | bytes_max u32 | length u32 | context | length u32 | record
+//!                                                          mint
+//!          7 ...                                           the same by somebody who stands in for homes
+//!          8 | range | by u64 | bytes_max u32                expire
+//!          9 | range | after u64 | up_to u64                 settle
+//!          10 | length u32 | a `WrittenOff`, postcard         write off
+//! row      range | key
+//! range    kind u8 | group u16 | partition u16, big-endian
+//! key      length u16 | bytes
+//! ```
+//!
+//! The record's label names kind, group and partition, so that damage can say what it took. One that has anything of the
+//! node's own rows is labelled as that, for that is the worse loss.
+
+use crate::io::storage_op::{Fact, Step};
+use crate::storage::wal::Log;
+use crate::types::id::LogPosition;
+use crate::types::non_empty::Several;
+use crate::types::row::{Label, Row, RowKind, RowRange};
+use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, Stamped};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+const MERGE: u8 = 1;
+const PUT: u8 = 2;
+const DELETE: u8 = 3;
+const DELETE_RANGE: u8 = 4;
+const FACT: u8 = 5;
+const MINT: u8 = 6;
+const MINT_ALONE: u8 = 7;
+const EXPIRE: u8 = 8;
+const SETTLE: u8 = 9;
+const WRITE_OFF: u8 = 10;
+/// What a step has at most beside keys and values: kind, range, lengths, and the head of a record.
+const HEAD_BYTES: usize = 48;
+
+/// Puts an operation into the log. Values are shared with what brought them, not copied.
+///
+/// # Panics
+/// When a step is of another partition than the one before, or its row of a kind that it does not fit.
+pub(super) fn append(log: &mut Log, steps: &Several<Step>) -> LogPosition {
+    let label = label(steps).number();
+    if steps.more.is_empty() {
+        let (head, tail) = encode(&steps.first);
+        return match tail {
+            Some(tail) => log.append(label, &[head, tail]),
+            None => log.append(label, &[head]),
+        };
+    }
+    let mut chunks = Vec::with_capacity(2 * steps.count());
+    for step in steps.iter() {
+        let (head, tail) = encode(step);
+        chunks.push(head);
+        chunks.extend(tail);
+    }
+    log.append(label, &chunks)
+}
+
+fn label(steps: &Several<Step>) -> Label {
+    let mut label = steps.first.range();
+    for step in steps.iter() {
+        match step {
+            Step::Merge { row, .. } | Step::Mint { row, .. } => {
+                assert!(row.range.kind.holds_records(), "only records merge");
+            }
+            Step::Put { row, .. } => assert!(!row.range.kind.holds_records(), "records are merged, not put"),
+            Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "nothing else ends"),
+            Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "nothing else has updates"),
+            Step::Delete { .. } | Step::DeleteRange { .. } | Step::Fact(_) | Step::WriteOff(_) => {}
+        }
+    }
+    assert!(
+        !steps.more.iter().any(|step| matches!(step, Step::WriteOff(_))),
+        "what reads what is left comes behind it"
+    );
+    for range in steps.more.iter().map(Step::range) {
+        if range.kind.is_own() {
+            label = range;
+        } else if !label.kind.is_own() {
+            let is_same = (range.group, range.partition) == (label.group, label.partition);
+            assert!(is_same, "the steps of one operation lie in one partition");
+        }
+    }
+    Label(label)
+}
+
+fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
+    let mut out = BytesMut::new();
+    let mut tail = None;
+    match step {
+        Step::Merge { row, record } => {
+            begin(&mut out, MERGE, row);
+            out.put_u32_le(record.encoded_bytes() as u32);
+            tail = record.put_head(&mut out).cloned();
+        }
+        Step::Mint { row, put } => {
+            let Put { version, content, ends, seen, values_max, bytes_max, is_alone } = &**put;
+            begin(&mut out, if *is_alone { MINT_ALONE } else { MINT }, row);
+            out.put_u16_le(*values_max);
+            out.put_u32_le(*bytes_max);
+            let context = CausalContext::of(seen.clone()).to_bytes();
+            out.put_u32_le(context.len() as u32);
+            out.put_slice(&context);
+            // Its version and content are written as those of a record that is nothing else.
+            let expiry = ends.map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
+            let record = Record::stamped(*version, content.clone()).ending(expiry);
+            out.put_u32_le(record.encoded_bytes() as u32);
+            tail = record.put_head(&mut out).cloned();
+        }
+        Step::Put { row, value } => {
+            begin(&mut out, PUT, row);
+            out.put_u32_le(value.len() as u32);
+            tail = Some(value.clone());
+        }
+        Step::Delete { row } => begin(&mut out, DELETE, row),
+        Step::DeleteRange { range, after, bytes_max } => {
+            out.put_u8(DELETE_RANGE);
+            out.put_slice(&range.encode());
+            out.put_u32_le(*bytes_max);
+            out.put_u8(after.is_some().into());
+            if let Some(key) = after {
+                put_key(&mut out, key);
+            }
+        }
+        Step::Expire { range, by, bytes_max } => {
+            out.put_u8(EXPIRE);
+            out.put_slice(&range.encode());
+            out.put_u64_le(by.as_ticks());
+            out.put_u32_le(*bytes_max);
+        }
+        Step::Settle { range, after, up_to } => {
+            out.put_u8(SETTLE);
+            out.put_slice(&range.encode());
+            out.put_u64_le(*after);
+            out.put_u64_le(*up_to);
+        }
+        Step::Fact(fact) => {
+            let fact = fact.encode();
+            out.put_u8(FACT);
+            out.put_u32_le(fact.len() as u32);
+            tail = Some(fact);
+        }
+        Step::WriteOff(off) => {
+            let off = postcard::to_allocvec(off).expect("it is plain data");
+            out.put_u8(WRITE_OFF);
+            out.put_u32_le(off.len() as u32);
+            tail = Some(off.into());
+        }
+    }
+    (out.freeze(), tail)
+}
+
+fn begin(out: &mut BytesMut, kind: u8, row: &Row) {
+    out.reserve(HEAD_BYTES + row.key.len());
+    out.put_u8(kind);
+    out.put_slice(&row.range.encode());
+    put_key(out, &row.key);
+}
+
+fn put_key(out: &mut BytesMut, key: &Bytes) {
+    assert!(key.len() <= Row::KEY_BYTES_MAX, "rows bound their keys");
+    out.put_u16_le(key.len() as u16);
+    out.put_slice(key);
+}
+
+/// The operation of a record; `None` if it is none of ours.
+pub(super) fn decode(mut bytes: Bytes) -> Option<Several<Step>> {
+    let mut steps = Vec::new();
+    while !bytes.is_empty() {
+        steps.push(decode_step(&mut bytes)?);
+    }
+    Several::of(steps)
+}
+
+fn decode_step(bytes: &mut Bytes) -> Option<Step> {
+    let kind = bytes.try_get_u8().ok()?;
+    Some(match kind {
+        MERGE => {
+            let row = take_row(bytes)?;
+            // Copied: it outlives the read buffer that it is a slice of.
+            Step::Merge { row, record: Record::decode(take_value(bytes)?)?.detached(usize::MAX) }
+        }
+        MINT | MINT_ALONE => {
+            let row = take_row(bytes)?;
+            let (values_max, bytes_max) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u32_le().ok()?);
+            let seen = CausalContext::from_bytes(&take_value(bytes)?).ok()?.summary().clone();
+            let record = Record::decode(take_value(bytes)?)?.detached(usize::MAX);
+            let Record::Stamped(Stamped { version, content, expiry }) = record else { return None };
+            let ends = expiry.and_then(|expiry| expiry.ends);
+            let put = Put { version, content, ends, seen, values_max, bytes_max, is_alone: kind == MINT_ALONE };
+            Step::Mint { row, put: Box::new(put) }
+        }
+        PUT => Step::Put { row: take_row(bytes)?, value: Bytes::copy_from_slice(&take_value(bytes)?) },
+        DELETE => Step::Delete { row: take_row(bytes)? },
+        DELETE_RANGE => {
+            let range = take_range(bytes)?;
+            let bytes_max = bytes.try_get_u32_le().ok()?;
+            let after = match bytes.try_get_u8().ok()? {
+                0 => None,
+                1 => Some(take_key(bytes)?),
+                _ => return None,
+            };
+            Step::DeleteRange { range, after, bytes_max }
+        }
+        EXPIRE => {
+            let (range, by) = (take_range(bytes)?, Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?);
+            Step::Expire { range, by, bytes_max: bytes.try_get_u32_le().ok()? }
+        }
+        SETTLE => {
+            let range = take_range(bytes)?;
+            Step::Settle { range, after: bytes.try_get_u64_le().ok()?, up_to: bytes.try_get_u64_le().ok()? }
+        }
+        FACT => Step::Fact(Box::new(Fact::decode(&take_value(bytes)?)?)),
+        WRITE_OFF => Step::WriteOff(Box::new(postcard::from_bytes(&take_value(bytes)?).ok()?)),
+        _ => return None,
+    })
+}
+
+fn take_row(bytes: &mut Bytes) -> Option<Row> {
+    Some(take_range(bytes)?.row(take_key(bytes)?))
+}
+
+fn take_range(bytes: &mut Bytes) -> Option<RowRange> {
+    RowRange::decode(take(bytes, RowRange::ENCODED_BYTES)?[..].try_into().ok()?)
+}
+
+fn take_key(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = usize::from(bytes.try_get_u16_le().ok()?);
+    let key = take(bytes, length).filter(|key| key.len() <= Row::KEY_BYTES_MAX)?;
+    Some(Bytes::copy_from_slice(&key))
+}
+
+fn take_value(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = bytes.try_get_u32_le().ok()? as usize;
+    take(bytes, length)
+}
+
+fn take(bytes: &mut Bytes, length: usize) -> Option<Bytes> {
+    (length <= bytes.len()).then(|| bytes.split_to(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::storage_op::WrittenOff;
+    use crate::types::id::{Boot, GroupId, PartitionId};
+    use crate::types::version::{Content, Summary, Version};
+    use alloc::vec;
+
+    fn place(kind: RowKind) -> RowRange {
+        RowRange { kind, group: GroupId(3), partition: PartitionId(7) }
+    }
+    fn every_step() -> Vec<Step> {
+        let key = Bytes::from_static(b"k");
+        let version: Version = "17.n2.i9.4".parse().unwrap();
+        let record = |content| Record::stamped(version, content);
+        let mint = |content: Content, seen| Step::Mint {
+            row: place(RowKind::Data).row(key.clone()),
+            put: Box::new(Put {
+                version,
+                is_alone: content == Content::Tombstone,
+                ends: (content != Content::Tombstone).then_some(version.hlc),
+                content,
+                seen,
+                values_max: 9,
+                bytes_max: 99,
+            }),
+        };
+        vec![
+            Step::Merge { row: place(RowKind::Data).row(key.clone()), record: record(Content::Value(key.clone())) },
+            Step::Merge { row: place(RowKind::Hint).row(key.clone()), record: record(Content::Tombstone) },
+            Step::Put { row: place(RowKind::Expiry).row(Bytes::new()), value: key.clone() },
+            mint(Content::Tombstone, Summary::ABSENT),
+            mint(Content::Value(key.clone()), Summary::of_event("12.n3.i9.4".parse().unwrap())),
+            Step::Delete { row: place(RowKind::Data).row(key.clone()) },
+            Step::DeleteRange { range: place(RowKind::Data), after: None, bytes_max: 5 },
+            Step::DeleteRange { range: place(RowKind::Data), after: Some(key), bytes_max: 5 },
+            Step::Expire { range: place(RowKind::Data), by: version.hlc, bytes_max: 5 },
+            Step::Settle { range: place(RowKind::Chain), after: 5, up_to: 7 },
+            Step::Fact(Box::new(Fact::Boot(Boot(4)))),
+            Step::WriteOff(Box::new(WrittenOff {
+                up_to: 3,
+                partitions: vec![(GroupId(1), PartitionId(2))],
+                is_all: true,
+            })),
+        ]
+    }
+    fn bytes_of(steps: &Several<Step>) -> Bytes {
+        let parts = steps.iter().map(encode).map(|(head, tail)| [head, tail.unwrap_or_default()].concat());
+        parts.collect::<Vec<_>>().concat().into()
+    }
+
+    #[test]
+    fn every_step_comes_back_alone_and_together_and_nothing_shorter_does() {
+        let together = Several::of(every_step()).unwrap();
+        let alone = every_step().into_iter().map(Several::one);
+        for steps in alone.chain([together]) {
+            let bytes = bytes_of(&steps);
+            assert_eq!(decode(bytes.clone()), Some(steps.clone()));
+            for length in 0..bytes.len() {
+                // A prefix may be whole steps; never is it as many.
+                let count = decode(bytes.slice(..length)).map_or(0, |steps| steps.count());
+                assert!(count < steps.count(), "{length} of {} bytes", bytes.len());
+            }
+        }
+        assert_eq!(decode(Bytes::new()), None);
+        assert_eq!(decode(Bytes::from_static(&[9])), None);
+    }
+
+    #[test]
+    fn a_label_names_the_partition_or_that_the_nodes_own_rows_are_there() {
+        let steps = |from: usize, to: usize| Several::of(every_step()[from..to].to_vec()).unwrap();
+        assert_eq!(label(&steps(0, 10)), Label(place(RowKind::Data)));
+        assert_eq!(label(&steps(2, 4)), Label(place(RowKind::Expiry)));
+        assert_eq!(label(&steps(0, 11)), Label(RowRange::own(RowKind::Fact)));
+        assert_eq!(label(&steps(10, 11)), Label(RowRange::own(RowKind::Fact)));
+    }
+
+    #[test]
+    #[should_panic(expected = "in one partition")]
+    fn steps_of_two_partitions_are_no_operation() {
+        let there = RowRange { partition: PartitionId(8), ..place(RowKind::Data) };
+        let more = vec![Step::Delete { row: there.row(Bytes::new()) }];
+        label(&Several { more, ..Several::one(every_step()[0].clone()) });
+    }
+}

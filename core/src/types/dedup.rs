@@ -1,0 +1,257 @@
+//! Requests that clients have named themselves: a chain carries each out once, wherever and however often it is asked for.
+//!
+//! A client takes a name for itself ([`ClientId`]) and numbers its writes. Each partition remembers what came of the last writes of
+//! the last clients, as rows that change in the same step as its data; so whoever is the head next knows as well. What is forgotten
+//! may have been carried out, and never is again.
+//!
+//! What is remembered follows from the updates alone, in their order, so all members remember the same.
+//!
+//! Source: Ongaro's thesis, 6.3.
+
+use crate::types::chain_update::{Forgotten, Update};
+use crate::types::id::{Boot, ClientId, Incarnation, Named};
+use crate::types::row::{Row, RowRange};
+use crate::types::version::Version;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// So many clients are remembered of each partition: with all their results some 200 KiB.
+pub const CLIENTS_MAX: usize = 512;
+/// So many results are remembered of each: a client may have as many writes of a partition open.
+pub const RESULTS_MAX: usize = 16;
+
+/// What came of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// The version of its update, and so its place.
+    pub version: Version,
+    /// Whether its condition held.
+    pub is_met: bool,
+}
+
+impl Verdict {
+    /// That of the request behind an update.
+    pub const fn of(update: &Update) -> Self {
+        Self { version: update.version, is_met: update.is_met }
+    }
+}
+
+/// What is remembered of one client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Results {
+    last: BTreeMap<u64, Verdict>,
+    /// The highest number that was forgotten.
+    forgotten: u64,
+    /// The place of its last update.
+    used: u64,
+}
+
+impl Results {
+    fn add(&mut self, sequence: u64, verdict: Verdict) {
+        self.used = verdict.version.hlc.as_ticks();
+        if sequence > self.forgotten {
+            self.last.insert(sequence, verdict);
+        }
+        while self.last.len() > RESULTS_MAX {
+            let (oldest, _) = self.last.pop_first().expect("longer than its limit");
+            self.forgotten = oldest;
+        }
+    }
+
+    /// As its row holds it.
+    pub fn encode(&self) -> Bytes {
+        crate::types::codec::encode(self)
+    }
+}
+
+/// What is known of a write that comes with a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remembered {
+    /// It was never heard of.
+    New,
+    /// This came of it.
+    Done(Verdict),
+    /// It may have been carried out.
+    Forgotten,
+}
+
+/// What a copy of a partition remembers of clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Clients(BTreeMap<ClientId, Results>);
+
+/// What changes of it: a client that is forgotten has no results.
+pub type ClientChanges = BTreeMap<ClientId, Option<Results>>;
+
+impl Clients {
+    /// What is remembered of a write. `forgotten`: clients that are not remembered at all.
+    pub fn recall(&self, named: &Named, forgotten: &Forgotten) -> Remembered {
+        match self.0.get(&named.client) {
+            Some(results) => match results.last.get(&named.sequence) {
+                Some(verdict) => Remembered::Done(*verdict),
+                None if named.sequence <= results.forgotten => Remembered::Forgotten,
+                None => Remembered::New,
+            },
+            None if is_forgotten(forgotten, &named.client) => Remembered::Forgotten,
+            None => Remembered::New,
+        }
+    }
+
+    /// What further updates change, one after the other.
+    pub fn after<'a>(&self, updates: impl Iterator<Item = &'a Update>, forgotten: &mut Forgotten) -> ClientChanges {
+        let mut changes = ClientChanges::new();
+        for update in updates {
+            let Some(Named { client, sequence }) = update.named else { continue };
+            let held = changes.get(&client).cloned().unwrap_or_else(|| self.0.get(&client).cloned());
+            if held.is_none() && is_forgotten(forgotten, &client) {
+                continue;
+            }
+            let mut results = held.unwrap_or_default();
+            results.add(sequence, Verdict::of(update));
+            changes.insert(client, Some(results));
+            if self.0.len() + changes.len() > CLIENTS_MAX {
+                self.forget_one(&mut changes, forgotten);
+            }
+        }
+        changes
+    }
+
+    /// Whoever has asked for nothing for longest goes, if there are too many.
+    fn forget_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten) {
+        let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
+        let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
+        let all: Vec<(u64, ClientId)> =
+            unchanged.chain(changed).map(|(client, results)| (results.used, *client)).collect();
+        if all.len() <= CLIENTS_MAX {
+            return;
+        }
+        let (_, client) = all.into_iter().min().expect("there are too many");
+        changes.insert(client, None);
+        let last = forgotten.entry(client.incarnation).or_default();
+        *last = (*last).max((client.boot, client.number));
+    }
+
+    /// These changes are on the disk.
+    pub fn take(&mut self, changes: ClientChanges) {
+        for (client, results) in changes {
+            match results {
+                Some(results) => drop(self.0.insert(client, results)),
+                None => drop(self.0.remove(&client)),
+            }
+        }
+    }
+
+    /// Every client and what is remembered of it.
+    pub fn all(&self) -> Vec<(ClientId, Results)> {
+        self.0.iter().map(|(client, results)| (*client, results.clone())).collect()
+    }
+
+    /// Takes a row in; false where it is none of a client.
+    pub fn read(&mut self, name: &[u8], value: &[u8]) -> bool {
+        let numbers: Vec<u64> =
+            name.chunks_exact(8).map(|chunk| u64::from_be_bytes(chunk.try_into().expect("8 bytes"))).collect();
+        let ([0, incarnation, boot, number], Ok(results)) = (&numbers[..], postcard::from_bytes(value)) else {
+            return false;
+        };
+        let client = ClientId { incarnation: Incarnation(*incarnation), boot: Boot(*boot), number: *number };
+        self.0.insert(client, results);
+        true
+    }
+}
+
+fn is_forgotten(forgotten: &Forgotten, client: &ClientId) -> bool {
+    forgotten.get(&client.incarnation).is_some_and(|last| (client.boot, client.number) <= *last)
+}
+
+/// How long the name of a client's row is.
+pub const NAME_BYTES: usize = 32;
+
+/// The row of a client, among those of a partition's updates ([`crate::update::row_at`]): behind the page and before the first.
+pub fn row_of(range: RowRange, client: &ClientId) -> Row {
+    let numbers = [0, client.incarnation.0, client.boot.0, client.number];
+    range.row(numbers.iter().flat_map(|number| number.to_be_bytes()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::chain_update::{row_at, updates};
+    use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
+    use crate::types::version::Actor;
+
+    fn client(number: u64) -> ClientId {
+        ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
+    }
+    fn update(place: u64, named: Option<Named>) -> Update {
+        let actor = Actor { node: crate::types::id::NodeId(1), incarnation: Incarnation(1) };
+        let once = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: place, slot: 0 };
+        let key = Key::new(Bytes::from_static(b"k")).unwrap();
+        let version = Update::version_at(place, actor, Epoch(1));
+        Update { version, once, named, key, content: None, is_met: true }
+    }
+
+    /// Whatever comes to the data in one step, the same is remembered.
+    #[test]
+    fn steps_do_not_matter() {
+        let of = |place: u64| Named { client: client(place * 7919 % 700), sequence: place / 3 };
+        let all: Vec<Update> = (1..=4_000).map(|place| update(place, Some(of(place)))).collect();
+        let run = |piece: usize| {
+            let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
+            for updates in all.chunks(piece) {
+                let changes = clients.after(updates.iter(), &mut forgotten);
+                clients.take(changes);
+            }
+            (clients.all(), forgotten)
+        };
+        let one = run(1);
+        assert_eq!(one.0.len(), CLIENTS_MAX);
+        assert!([2, 17, 1_000, 4_000].into_iter().all(|piece| run(piece) == one));
+    }
+
+    #[test]
+    fn what_is_forgotten_is_not_taken_for_new() {
+        let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
+        let mut add = |clients: &mut Clients, place, named: Named| {
+            let changes = clients.after([update(place, Some(named))].iter(), &mut forgotten);
+            clients.take(changes);
+            forgotten.clone()
+        };
+        for sequence in 1..=RESULTS_MAX as u64 + 1 {
+            add(&mut clients, sequence, Named { client: client(5), sequence });
+        }
+        let recall = |clients: &Clients, forgotten: &Forgotten, number, sequence| {
+            clients.recall(&Named { client: client(number), sequence }, forgotten)
+        };
+        let none = Forgotten::new();
+        assert_eq!(recall(&clients, &none, 5, 1), Remembered::Forgotten);
+        assert!(
+            matches!(recall(&clients, &none, 5, 2), Remembered::Done(verdict) if verdict.version.hlc.as_ticks() == 2)
+        );
+        assert_eq!((recall(&clients, &none, 5, 18), recall(&clients, &none, 4, 1)), (Remembered::New, Remembered::New));
+        let last = (0..CLIENTS_MAX as u64)
+            .map(|at| add(&mut clients, 100 + at, Named { client: client(100 + at), sequence: 1 }));
+        let forgotten = last.last().unwrap();
+        assert_eq!(recall(&clients, &forgotten, 5, 18), Remembered::Forgotten, "it has asked for nothing for longest");
+        assert_eq!(recall(&clients, &forgotten, 4, 1), Remembered::Forgotten, "nobody knows whether it has");
+        assert_eq!(recall(&clients, &forgotten, 100, 2), Remembered::New);
+    }
+
+    #[test]
+    fn rows_of_clients_stand_between_the_page_and_the_first_update() {
+        let range = updates(GroupId(1), PartitionId(2));
+        let row = row_of(range, &client(9));
+        assert!(row_at(range, 0) < row && row < row_at(range, 1) && row.key.len() == NAME_BYTES);
+        let mut read = Clients::default();
+        assert!(read.read(&row.key, &Results::default().encode()) && !read.read(&row.key[8..], b""));
+        assert_eq!(read.all(), [(client(9), Results::default())]);
+    }
+
+    #[test]
+    fn a_name_is_written_in_one_way() {
+        assert_eq!(ClientId::parse(alloc::format!("{}", client(9)).as_bytes()), Some(client(9)));
+        for text in ["", "i7", "i7.b1", "i7.b1.", "i07.b1.9", "i7.b1.+9", "7.1.9", "i7.b1.9.1"] {
+            assert_eq!(ClientId::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Basic types shared by every layer: ids, time, configuration, versions and stored rows.
+
+pub mod chain_update;
+pub(crate) mod codec;
+pub mod config;
+pub mod coverage;
+pub mod dedup;
+pub mod id;
+pub mod keyspace;
+pub mod member_state;
+pub mod non_empty;
+pub mod row;
+pub mod shared;
+pub mod time;
+pub mod version;

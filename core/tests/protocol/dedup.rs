@@ -1,0 +1,103 @@
+//! Chains: a write that its client has named is carried out once, whoever is asked for it, and however often.
+
+use crate::harness::{Cluster, get, put, value};
+use bytes::Bytes;
+use quorate_core::io::effect::{Outcome, RequestRefusal};
+use quorate_core::io::input::{ClientRequest, Command};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::dedup::{CLIENTS_MAX, RESULTS_MAX};
+use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_core::types::time::Duration;
+
+const KEY: &str = "cas/k";
+
+/// A client's write: one more.
+fn add(number: u64, sequence: u64) -> ClientRequest {
+    let client = ClientId { incarnation: Incarnation(7), boot: Boot(1), number };
+    let id = OperationId::checked(Bytes::from(client.to_string()), sequence);
+    let command = Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(1), tells: false });
+    ClientRequest { id, command, ..get(KEY) }
+}
+
+fn started() -> Cluster {
+    let mut cluster = Cluster::deciding(3);
+    cluster.run_for(Duration::from_secs(1));
+    cluster
+}
+
+fn ask(cluster: &mut Cluster, on: u32, request: ClientRequest) -> Outcome {
+    let call = cluster.ask(on, request);
+    cluster.run_for(Duration::from_millis(900));
+    cluster.answers[&call].outcome.clone()
+}
+
+#[test]
+fn whoever_is_asked_again_knows_what_came_of_it() {
+    let mut cluster = started();
+    for on in [1, 2, 3, 1] {
+        assert_eq!(cluster.answer(on, add(1, 1)).unwrap().outcome, Outcome::Stored);
+    }
+    assert_eq!(value(&cluster.get(1, KEY)), "1");
+    // All of them at once, and one more.
+    let mut calls: Vec<u64> = (1..=3).map(|on| cluster.ask(on, add(1, 2))).collect();
+    calls.push(cluster.ask(2, add(2, 2)));
+    cluster.run_for(Duration::from_millis(900));
+    assert!(calls.iter().all(|call| cluster.answers[call].outcome == Outcome::Stored));
+    assert_eq!(value(&cluster.get(1, KEY)), "3");
+}
+
+#[test]
+fn whoever_comes_after_the_head_knows_as_well() {
+    let mut cluster = started();
+    assert_eq!(cluster.answer(1, add(1, 1)).unwrap().outcome, Outcome::Stored);
+    for dies in 1..=3 {
+        cluster.crash(dies);
+        let others: Vec<u32> = (1..=3).filter(|id| *id != dies).collect();
+        others.iter().for_each(|other| cluster.lose(*other, dies));
+        cluster.run_for(Duration::from_secs(1));
+        assert_eq!(ask(&mut cluster, others[0], add(1, 1)), Outcome::Stored);
+        assert_eq!(ask(&mut cluster, others[1], add(1, 1 + u64::from(dies))), Outcome::Stored);
+        cluster.restart(dies);
+        cluster.heal();
+        cluster.run_for(Duration::from_secs(3));
+    }
+    // Each has been away, and was told.
+    for on in 1..=3 {
+        assert_eq!(ask(&mut cluster, on, add(1, 2)), Outcome::Stored);
+        assert_eq!(value(&cluster.get(on, KEY)), "4");
+    }
+    // Nobody has it in memory any more.
+    (1..=3).for_each(|id| cluster.crash(id));
+    (1..=3).for_each(|id| cluster.restart(id));
+    cluster.heal();
+    cluster.run_for(Duration::from_secs(4));
+    assert_eq!(ask(&mut cluster, 2, add(1, 4)), Outcome::Stored);
+    assert_eq!(value(&cluster.get(1, KEY)), "4");
+}
+
+#[test]
+fn what_is_forgotten_is_not_done_again() {
+    let mut cluster = started();
+    for sequence in 1..=RESULTS_MAX as u64 + 1 {
+        assert_eq!(cluster.answer(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
+    }
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(ask(&mut cluster, 2, add(1, 1)), Outcome::Unknown, "too long ago");
+    for number in 2..=CLIENTS_MAX as u64 + 1 {
+        assert_eq!(cluster.answer(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
+    }
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(ask(&mut cluster, 2, add(1, 17)), Outcome::Unknown, "others have come since");
+    assert_eq!(ask(&mut cluster, 3, add(2, 1)), Outcome::Stored);
+    let written = RESULTS_MAX + 1 + CLIENTS_MAX;
+    assert_eq!(value(&cluster.get(3, KEY)), written.to_string());
+}
+
+#[test]
+fn a_name_that_no_node_gave_is_refused() {
+    let mut cluster = started();
+    let own = ClientRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
+    let refused = Outcome::Refused(RequestRefusal::NotRegistered);
+    assert_eq!(cluster.answer(1, own).unwrap().outcome, refused);
+    assert_eq!(value(&cluster.get(1, KEY)), "(missing)");
+}

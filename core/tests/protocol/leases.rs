@@ -1,0 +1,181 @@
+//! Read leases when nodes have different `lease` and `election_timeout` settings.
+
+use crate::harness::{Cluster, get, put, value};
+use quorate_core::Input;
+use quorate_core::cluster::Change;
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::time::Duration;
+
+const KEY: &str = "cas/k";
+
+fn millis(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn settings(lease_millis: u64, election_millis: u64) -> Config {
+    Config { lease: millis(lease_millis), election_timeout: millis(election_millis), ..Config::default() }
+}
+
+/// Three nodes with equal settings that hold `KEY`; returns the leader first.
+fn started(config: Config) -> (Cluster, [u32; 3]) {
+    let mut cluster = Cluster::with(3, config);
+    cluster.run_for(millis(10_000));
+    cluster.put(1, KEY, "old");
+    let first = leader(&cluster, 1);
+    (cluster, [first, first % 3 + 1, (first + 1) % 3 + 1])
+}
+
+fn leader(cluster: &Cluster, seen_by: u32) -> u32 {
+    cluster.hosts[&seen_by].node.leader().1.expect("there is a leader").0
+}
+
+fn reconfigure(cluster: &mut Cluster, id: u32, config: Config) {
+    cluster.crash(id);
+    cluster.restart_with(id, config);
+    cluster.run_for(millis(100));
+}
+
+/// Reads until the node would have a lease. Returns whether the last read was answered without asking other replicas.
+fn reads_under_lease(cluster: &mut Cluster, id: u32) -> bool {
+    for _ in 0..5 {
+        cluster.ask(id, get(KEY));
+        cluster.run_for(millis(100));
+    }
+    cluster.heard.clear();
+    assert_eq!(value(&cluster.get(id, KEY)), "old");
+    cluster.heard.iter().all(|kind| kind.name() != "Confirm")
+}
+
+/// Isolates `reader`, overwrites the key through `writer`, and checks that `reader` does not return the old value.
+fn assert_no_stale_read(cluster: &mut Cluster, reader: u32, writer: u32) {
+    for other in cluster.ids().into_iter().filter(|other| *other != reader) {
+        cluster.cut(&[reader], &[other]);
+        cluster.lose(other, reader);
+    }
+    let is_written = (0..400).any(|_| {
+        let call = cluster.ask(writer, put(KEY, "new"));
+        cluster.run_for(millis(100));
+        cluster.answers.get(&call).is_some_and(|answer| value(answer) == "Stored")
+    });
+    assert!(is_written, "the other replicas continue without the reader");
+    assert_ne!(cluster.answer(reader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
+}
+
+#[test]
+fn longer_lease_on_a_reader_gives_no_stale_read() {
+    let (mut cluster, [leader, reader, _]) = started(Config::default());
+    reconfigure(&mut cluster, reader, settings(30_000, 300));
+    reads_under_lease(&mut cluster, reader);
+    assert_no_stale_read(&mut cluster, reader, leader);
+}
+
+#[test]
+fn leader_with_a_shorter_lease_or_none_gives_no_stale_read() {
+    for lease in [0, 250] {
+        let (mut cluster, [leader, reader, other]) = started(settings(lease, 300));
+        [reader, other].into_iter().for_each(|id| reconfigure(&mut cluster, id, settings(5_000, 300)));
+        reads_under_lease(&mut cluster, reader);
+        assert_no_stale_read(&mut cluster, reader, leader);
+    }
+}
+
+#[test]
+fn voters_with_a_shorter_election_timeout_give_no_stale_read() {
+    let (mut cluster, [leader, second, third]) = started(settings(250, 3_000));
+    reads_under_lease(&mut cluster, leader);
+    // The leader still counts on their last heartbeat replies.
+    [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, settings(250, 300)));
+    cluster.cut(&[leader], &[second, third]);
+    // Reads keep asking for a lease while the others elect a leader and evict this one.
+    [second, third].into_iter().for_each(|id| cluster.lose(id, leader));
+    let is_written = (0..100).any(|_| {
+        cluster.ask(leader, get(KEY));
+        let call = cluster.ask(second, put(KEY, "new"));
+        cluster.run_for(millis(50));
+        cluster.answers.get(&call).is_some_and(|answer| value(answer) == "Stored")
+    });
+    assert!(is_written);
+    assert_ne!(cluster.answer(leader, get(KEY)).as_ref().map(value).as_deref(), Some("old"));
+}
+
+#[test]
+fn candidate_with_a_shorter_lease_is_not_elected_while_a_lease_is_valid() {
+    let config = settings(5_000, 300);
+    let (mut cluster, [leader, voter, candidate]) = started(config.clone());
+    // The leader never learns of the new settings.
+    cluster.crash(candidate);
+    cluster.cut(&[leader], &[candidate]);
+    cluster.run_for(config.lease_horizon());
+    cluster.restart_with(candidate, settings(50, 50));
+    assert!(reads_under_lease(&mut cluster, leader));
+    assert_no_stale_read(&mut cluster, leader, voter);
+}
+
+#[test]
+fn leadership_moves_to_a_voter_with_other_settings_only_after_leases_expire() {
+    let (mut cluster, [first, second, third]) = started(settings(5_000, 300));
+    assert!(reads_under_lease(&mut cluster, first));
+    [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, Config::default()));
+    let mut hand_over = |after| {
+        cluster.run_for(after);
+        cluster.handle(first, Input::HandOver);
+        cluster.run_for(millis(100));
+        leader(&cluster, second)
+    };
+    assert_eq!(hand_over(millis(500)), first);
+    assert_ne!(hand_over(millis(6_000)), first);
+}
+
+#[test]
+fn voter_set_with_other_settings_changes_only_after_leases_expire() {
+    let (mut cluster, [leader, second, _]) = started(settings(5_000, 300));
+    assert!(reads_under_lease(&mut cluster, leader));
+    reconfigure(&mut cluster, second, Config::default());
+    for id in [4, 5] {
+        cluster.add(id, 900 + u64::from(id));
+        let incarnation = cluster.hosts[&id].node.sender().unwrap().incarnation;
+        let member = Member::new(NodeId(id), "z", format!("r{id}"));
+        cluster.propose(leader, &Change::Admit { member, address: String::new(), incarnation });
+    }
+    let mut voters_after = |time| {
+        cluster.run_for(time);
+        cluster.hosts[&leader].node.cluster().unwrap().voters().len()
+    };
+    assert_eq!(voters_after(millis(3_000)), 3);
+    assert_eq!(voters_after(millis(5_000)), 5);
+}
+
+#[test]
+fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
+    let (mut cluster, [leader, reader, _]) = started(Config::default());
+    reconfigure(&mut cluster, reader, settings(30_000, 300));
+    cluster.get(reader, KEY);
+    cluster.stand_still(leader);
+    cluster.run_for(millis(100));
+    let request = cluster.unheard(leader).iter().find_map(|input| match input {
+        Input::Message { message, .. } => match message.body {
+            Body::ConfigLog(ConfigLogMessage::AskLease { name }) => Some(name),
+            _ => None,
+        },
+        _ => None,
+    });
+    let name = request.expect("the reader asks for a lease");
+    cluster.proceed(leader);
+    cluster.say(leader, reader, Body::ConfigLog(ConfigLogMessage::Lease { name, since: Epoch(0) }));
+    assert!(!reads_under_lease(&mut cluster, reader));
+}
+
+#[test]
+fn leases_stop_while_a_voter_differs_and_resume_when_it_is_equal_again() {
+    let (mut cluster, [leader, reader, other]) = started(Config::default());
+    for different in [settings(1_000, 300), settings(250, 400)] {
+        assert!(reads_under_lease(&mut cluster, reader));
+        reconfigure(&mut cluster, other, different);
+        assert!(!reads_under_lease(&mut cluster, reader));
+        assert_eq!(cluster.hosts[&leader].node.members_with_other_lease_settings(), [NodeId(other)]);
+        reconfigure(&mut cluster, other, Config::default());
+    }
+    assert!(reads_under_lease(&mut cluster, reader));
+}

@@ -1,0 +1,21 @@
+//! What the protocols promise, told as stories on a cluster of which every step is visible.
+
+mod anti_entropy;
+mod chain;
+mod clocks;
+mod dedup;
+mod forwarding;
+mod handshakes;
+mod harness;
+mod hints;
+mod leases;
+mod quorum;
+mod raft;
+mod rebuild;
+mod reconfiguration;
+mod recovery;
+mod regions;
+mod replica_reports;
+mod siblings;
+mod swim;
+mod ttl;

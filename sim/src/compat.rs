@@ -1,0 +1,14 @@
+//! Aliases that keep programs written for release 0.1.0 compiling. New code uses the names that they point to.
+#![allow(missing_docs)]
+
+pub mod hunt {
+    pub use crate::runner::*;
+}
+
+pub mod plan {
+    pub use crate::generate::*;
+}
+
+pub mod tally {
+    pub use crate::summary::*;
+}

@@ -1,0 +1,118 @@
+//! Drawing runs in which voters end up with different logs and terms, and then a bare majority of them has to go on.
+//!
+//! Once everything is healed some voter is always fit to lead. What keeps two voters from electing each other shows only while the third
+//! stays away (etcd#8501), and a snapshot meets entries that were never decided only where leaders have come and gone in vain.
+
+use super::{DrawOptions, Scenario};
+use crate::oracle::election::ELECTED_WITHIN;
+use crate::rng::Stream;
+use quorate_core::types::id::NodeId;
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
+
+/// The shortest time that a voter waits for its leader, in microseconds.
+const ELECTION: u64 = 40_000;
+
+const FAULTS: [FaultKind; 4] = [FaultKind::Filter, FaultKind::LeaderCut, FaultKind::Partition, FaultKind::Crash];
+
+/// A stream of its own: any other seed is what it would be without this file.
+pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    if options.allows(FaultKind::Crash) && plan.shape.service.as_ref().is_some_and(|service| service.proposes) {
+        short_reigns(options, plan, stream);
+        voters_crash(plan, stream);
+    }
+    let shape = &mut plan.shape;
+    let fits = options.scenario == Scenario::Elections && shape.cluster.nodes == 3;
+    if !fits || !FAULTS.iter().all(|kind| options.allows(*kind)) || stream.one_in(3) {
+        return;
+    }
+    let prompt = Latency::Uniform { min: 50, max: 500 };
+    shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
+    (shape.patience.election, shape.patience.probe, shape.patience.introduce) = (ELECTION, ELECTION, ELECTION);
+    (shape.net.latency, shape.disk.write, shape.disk.sync) = (prompt, prompt, prompt);
+    (shape.net.rack_penalty, shape.net.region_penalty, shape.net.bandwidth) = (0, 0, 0);
+    shape.scheduler = Scheduler::Latency;
+
+    let mut all = [1, 2, 3].map(NodeId);
+    stream.shuffle(&mut all);
+    let (chores, (faults, end)) = match stream.one_in(2) {
+        true => (ELECTION / 4, split_terms(all[0], stream)),
+        false => (0, left_behind(all, stream)),
+    };
+    let service = shape.service.as_mut().expect("elections have one");
+    (service.at, service.chores, service.leaves) = (service.at.min(end), chores, 0);
+    // Clients ask while this goes on: behind it there would be nothing but heartbeats.
+    let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
+    plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
+    plan.faults = faults;
+}
+
+/// Some voters die right after a promise: in the first election, or in one that a fault of the leader brings about.
+fn voters_crash(plan: &mut Plan, stream: &mut Stream) {
+    let is_of_leader =
+        |record: &&FaultRecord| matches!(record.fault.kind(), FaultKind::LeaderCut | FaultKind::LeaderCrash);
+    let times: Vec<u64> = plan.faults.iter().filter(is_of_leader).map(|record| record.at).chain([1]).collect();
+    for _ in 0..stream.pick(&[0, 0, 1, 3]) {
+        let n = NodeId(stream.between(1, u64::from(plan.shape.cluster.nodes)) as u32);
+        let (point, disk, down) = (CrashPoint::AfterPromise, DiskFate::LoseUnsynced, stream.decades(100, 10_000));
+        plan.faults.push(FaultRecord { at: stream.pick(&times), fault: Fault::Crash { n, point, disk, down } });
+    }
+    plan.faults.sort_by_key(|record| record.at);
+}
+
+/// Seven voters whose leaders write a few entries each, reach a minority with them, and are followed by others who write over them,
+/// while two slow disks are still at the first ones.
+fn short_reigns(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    let may =
+        [FaultKind::Partition, FaultKind::SlowDisk, FaultKind::LeaderCut].into_iter().all(|kind| options.allows(kind));
+    if options.scenario != Scenario::Elections || plan.shape.cluster.nodes != 7 || !may || stream.one_in(3) {
+        return;
+    }
+    let (election, end) = (plan.shape.patience.election, plan.shape.phases.heal_at);
+    plan.shape.patience.voters_max = 7;
+    let mut all = [1, 2, 3, 4, 5, 6, 7].map(NodeId);
+    stream.shuffle(&mut all);
+    let (slow, mut others) = ([all[0], all[1]], all[2..].to_vec());
+    plan.faults =
+        slow.map(|n| FaultRecord { at: 4 * election, fault: Fault::SlowDisk { n, by: election, until: end } }).into();
+    let mut at = 4 * election;
+    while at < end {
+        // Those with the slow disks hear both sides.
+        stream.shuffle(&mut others);
+        let until = (at + stream.between(2 * election, 4 * election)).min(end);
+        plan.faults.push(FaultRecord {
+            at,
+            fault: Fault::Partition { a: others[..1].to_vec(), b: others[1..].to_vec(), until },
+        });
+        plan.faults.push(FaultRecord { at, fault: Fault::LeaderCut { one_way: false, until } });
+        at = until + stream.below(election);
+    }
+}
+
+/// A leader is cut off with an entry of its own; the others elect one whose entries reach nobody; then one of the three dies.
+fn split_terms(dies: NodeId, stream: &mut Stream) -> (Vec<FaultRecord>, u64) {
+    let at = stream.between(5 * ELECTION, 8 * ELECTION);
+    let (until, down) = (at + stream.between(2 * ELECTION, 4 * ELECTION), (ELECTED_WITHIN + 1) * ELECTION);
+    let cut = FaultRecord { at, fault: Fault::LeaderCut { one_way: false, until } };
+    (vec![no_entries(at, until), cut, crash(dies, until, down)], until + down)
+}
+
+/// Leaders write what reaches nobody. Then two decide without the third, and start again: they keep no entries to bring it.
+fn left_behind([away, others @ ..]: [NodeId; 3], stream: &mut Stream) -> (Vec<FaultRecord>, u64) {
+    let at = stream.between(10 * ELECTION, 30 * ELECTION);
+    let (restart, until) = (at + 4 * ELECTION, at + stream.between(4 * ELECTION, 6 * ELECTION));
+    let cut = FaultRecord { at, fault: Fault::Partition { a: vec![away], b: others.to_vec(), until } };
+    // Who alone hears both others wins every election after his first.
+    let bridge =
+        FaultRecord { at: 2 * ELECTION, fault: Fault::Partition { a: vec![others[0]], b: vec![others[1]], until: at } };
+    let mut faults = vec![no_entries(1, at), bridge, cut];
+    faults.extend(others.map(|n| crash(n, restart, ELECTION / 10)));
+    (faults, until + ELECTION)
+}
+
+fn no_entries(at: u64, until: u64) -> FaultRecord {
+    FaultRecord { at, fault: Fault::Filter { kind: "Append".to_owned(), until } }
+}
+
+fn crash(n: NodeId, at: u64, down: u64) -> FaultRecord {
+    FaultRecord { at, fault: Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::AnySubset, down } }
+}

@@ -1,0 +1,60 @@
+//! Drawing runs in which members are away one at a time, with quiet between: of these it can be said who must miss whom, and when.
+
+use super::{DrawOptions, Scenario};
+use crate::oracle::detection::{PAUSE_MAX, RECOVERED, SHAKEN, missed_within};
+use crate::rng::Stream;
+use quorate_core::types::id::NodeId;
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
+
+/// Between two questions of a member, in microseconds.
+const PERIOD: u64 = 20_000;
+
+pub(super) const FAULTS: [FaultKind; 4] =
+    [FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Pause, FaultKind::Crash];
+
+/// A stream of its own: any other seed is what it would be without this file.
+pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
+    let wanted = match options.scenario {
+        Scenario::Gossip => true,
+        Scenario::Default => stream.one_in(30),
+        _ => false,
+    };
+    let shape = &mut plan.shape;
+    let is_plain = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes >= 3;
+    if !wanted || !is_plain || !FAULTS.iter().all(|kind| options.allows(*kind)) {
+        return;
+    }
+    shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
+    (shape.patience.probe, shape.patience.introduce) = (PERIOD, PERIOD);
+    (shape.net.latency, shape.scheduler) = (Latency::Uniform { min: 50, max: 500 }, Scheduler::Latency);
+    (shape.net.rack_penalty, shape.net.region_penalty, shape.net.bandwidth) = (0, 0, 0);
+
+    let nodes = shape.cluster.nodes;
+    let mut all: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
+    let (point, disk) = (CrashPoint::Now, DiskFate::AnySubset);
+    let mut faults = Vec::new();
+    // First something that makes members give each other up, and doubt themselves.
+    stream.shuffle(&mut all);
+    let (mut at, span) = (stream.between(10, 20) * PERIOD, stream.between(20, 120) * PERIOD);
+    let (a, b) = all.split_at(stream.between(1, u64::from(nodes) / 2) as usize);
+    let fault = match stream.below(4) {
+        0 => Fault::PowerLoss { disk, down: span / u64::from(nodes) },
+        1 => Fault::Crash { n: all[0], point, disk, down: span },
+        _ => Fault::Partition { a: a.to_vec(), b: b.to_vec(), until: at + span },
+    };
+    faults.push(FaultRecord { at, fault });
+    at += span + RECOVERED * PERIOD;
+    // Then something for which nobody may be given up.
+    stream.shuffle(&mut all);
+    let fault = match stream.one_in(2) {
+        true => Fault::Pause { n: all[0], until: at + PAUSE_MAX * PERIOD },
+        false => Fault::Partition { a: vec![all[0]], b: vec![all[1]], until: at + 20 * PERIOD },
+    };
+    let next = fault.until().expect("both end") + SHAKEN * PERIOD;
+    faults.push(FaultRecord { at, fault });
+    // And a death.
+    let down = (missed_within(nodes) + 11) * PERIOD;
+    faults.push(FaultRecord { at: next, fault: Fault::Crash { n: stream.pick(&all), point, disk, down } });
+    shape.phases.heal_at = shape.phases.heal_at.max(next + down);
+    plan.faults = faults;
+}

@@ -1,0 +1,86 @@
+//! From a plan's words to the core's: founding record and configuration.
+
+use crate::node_settings;
+use bytes::Bytes;
+use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::time::Duration;
+use quorate_traces::{Cluster, Plan, Shape};
+use std::collections::BTreeMap;
+
+/// The founding record of a plan's cluster.
+pub(crate) fn founding_of(plan: &Plan) -> Result<Founding, String> {
+    let cluster = &plan.shape.cluster;
+    let keyspaces = cluster.keyspaces.iter().map(|keyspace| Keyspace {
+        prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
+        mode: keyspace.mode,
+        n: keyspace.n,
+        r: keyspace.r,
+        w: keyspace.w,
+        sloppy: keyspace.sloppy,
+        regions: copies_by_region(&keyspace.regions),
+        level: None,
+    });
+    let members = (0..cluster.nodes).map(|index| member(cluster, index)).collect();
+    let id = ClusterId(plan.shape.seed | 1);
+    Founding::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
+        .map_err(|error| format!("the plan's cluster cannot be: {error}"))
+}
+
+fn copies_by_region(copies: &[u8]) -> BTreeMap<String, u8> {
+    let named = copies.iter().enumerate().map(|(region, &copies)| (region.to_string(), copies));
+    named.filter(|&(_, copies)| copies > 0).collect()
+}
+
+/// Partitions that move at a time: fewer than there are, so that some wait.
+pub(super) const MOVES_MAX: u16 = 4;
+
+/// The configuration of a plan's nodes.
+pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
+    let Shape { patience, disk, counters_from, epochs_from, .. } = shape;
+    let micros = Duration::from_micros;
+    let config = Config {
+        request_timeout: micros(patience.request),
+        resend_interval: micros(patience.resend),
+        introduce_interval: micros(patience.introduce),
+        clock_drift_max: micros(patience.drift_max),
+        sequence_lease: patience.sequence_lease,
+        value_bytes_max: patience.value_bytes_max as usize,
+        in_flight_max: patience.in_flight_max as usize,
+        waiting_bytes_max: patience.waiting_bytes_max as usize,
+        remembered_operations_max: patience.remembered_max as usize,
+        siblings_max: patience.siblings_max,
+        hint_bytes_max: patience.hint_bytes_max as usize,
+        hint_age_max: micros(patience.hint_age_max),
+        hint_window_bytes: patience.hint_window_bytes,
+        refill_share: Config::default().refill_share,
+        repair_interval: micros(patience.repair),
+        election_timeout: micros(patience.election),
+        lease: micros(node_settings::shortest_lease(patience)),
+        voters_max: patience.voters_max,
+        moves_max: MOVES_MAX,
+        probe_interval: micros(patience.probe),
+        local_health_max: Config::default().local_health_max,
+        // Half of what the log takes: the rest is for the names of those who wrote.
+        record_bytes_max: disk.batch_bytes_max / 4,
+        counters_from: *counters_from,
+        epochs_from: *epochs_from,
+    };
+    config.checked().map_err(|error| format!("the plan's patience cannot be: {error}"))
+}
+
+/// In which region a node stands, counted from 0.
+pub(crate) fn region(cluster: &Cluster, index: u32) -> u32 {
+    index % cluster.regions.max(1)
+}
+
+/// A node as a member of the plan's cluster, counted from 0: in which failure domains it stands.
+pub(crate) fn member(cluster: &Cluster, index: u32) -> Member {
+    Member {
+        id: NodeId(index + 1),
+        region: region(cluster, index).to_string(),
+        zone: format!("z{}", region(cluster, index)),
+        rack: format!("r{}", index % cluster.racks.max(1)),
+    }
+}

@@ -1,0 +1,11 @@
+//! A simulated machine: the host around one node, with its store, disk and clocks.
+
+pub(crate) mod clock;
+pub mod disk;
+pub(crate) mod host;
+pub(crate) mod hosts;
+pub(crate) mod storage;
+pub(crate) mod tree;
+#[cfg(test)]
+pub(crate) mod tree_tests;
+pub(crate) mod votes;

@@ -1,0 +1,347 @@
+//! The way to the disk: group commit, marks, segments, flushes; and how processes end and begin.
+//!
+//! A batch is written when it is sealed and synced a while later: what lies between is what a crash may lose or tear.
+
+use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
+use super::hosts::Hosts;
+use crate::node_settings;
+use crate::oracle::Seen;
+use crate::world::context::{Context, Said};
+use crate::world::event::Event;
+use crate::world::step::{refused, writes_shown};
+use quorate_core::Input;
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, DiskError};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::version::{Record, Summary};
+use quorate_traces::{CrashPoint, DiskFate, FaultKind};
+
+/// How long the log is idle before a mark proves its newest batch.
+const MARK_AFTER: u64 = 10_000;
+/// How long a machine whose store cannot be opened waits before it tries again.
+const REOPEN_AFTER: u64 = 20_000;
+
+impl Hosts {
+    /// Sends what waits on its way to the disk, if nothing is on its way.
+    pub(crate) fn seal(&mut self, cx: &mut Context, node: usize) {
+        let Some(running) = self.all[node].running_mut() else { return };
+        if running.batch.is_some() {
+            return;
+        }
+        if let Some(batch) = running.store.seal() {
+            self.write(cx, node, batch);
+        }
+        self.prepare(cx, node);
+    }
+
+    fn write(&mut self, cx: &mut Context, node: usize, batch: wal::Batch) {
+        let host = &mut self.all[node];
+        if host.crashes_at(CrashPoint::BeforeWrite).is_some() {
+            return self.crash_as_planned(cx, node);
+        }
+        let plan = &cx.plan.shape.disk;
+        let wait = host.stream.latency(&plan.write) + host.stream.latency(&plan.sync) + 2 * host.slow_by;
+        if host.slow_by > 0 {
+            cx.mattered(FaultKind::SlowDisk);
+        }
+        let written = batch.write(&mut host.disk);
+        cx.see(Seen::Sealed { node, records: batch.records() });
+        let generation = host.generation;
+        if host.crashes_at(CrashPoint::BeforeSync).is_some() {
+            // Somewhere between the two.
+            let crash = host.pending_crash.take().expect("seen above");
+            host.pending_crash = Some(PendingCrash { point: CrashPoint::Now, ..crash });
+        }
+        let Process::Up(running) = &mut host.process else { unreachable!("it was running above") };
+        running.batch = Some((batch, written));
+        cx.at(cx.now + wait, node, Event::Sync { node: node as u32, generation });
+    }
+
+    fn prepare(&mut self, cx: &mut Context, node: usize) {
+        let host = &mut self.all[node];
+        let Process::Up(running) = &mut host.process else { return };
+        if let Some(prepare) = running.store.prepare() {
+            running.preparing = Some(prepare);
+            // A new file is filled with zeros first: that takes far longer than a sync.
+            let wait = 3 * host.stream.latency(&cx.plan.shape.disk.sync) + host.slow_by;
+            let generation = host.generation;
+            cx.at(cx.now + wait, node, Event::Prepared { node: node as u32, generation });
+        }
+    }
+
+    /// What the store and the disk of a node have to tell the audit.
+    pub(crate) fn note_reached(&mut self, cx: &mut Context, node: usize) {
+        let host = &mut self.all[node];
+        if let Process::Up(running) = &mut host.process {
+            let reached = running.store.take_reached();
+            if !reached.is_empty() {
+                let role = host.role();
+                reached.words().for_each(|words| cx.mark_by(role, words));
+            }
+        }
+        for fault in host.disk.take_struck() {
+            cx.mattered(kind_of(&fault));
+        }
+    }
+
+    pub(crate) fn prepared(&mut self, cx: &mut Context, node: usize) {
+        let Host { process: Process::Up(running), disk, .. } = &mut self.all[node] else { return };
+        let Some(prepare) = running.preparing.take() else { return };
+        let result = prepare.carry_out(disk);
+        if result == Err(DiskError::Full) {
+            cx.mattered(FaultKind::DiskFull);
+            running.store.set_full(disk.is_full());
+        }
+        match running.store.prepared(result) {
+            wal::Prepared::Ready | wal::Prepared::Full => self.seal(cx, node),
+            wal::Prepared::Stopped => return self.fail_stop(cx, node),
+        }
+        self.note_reached(cx, node);
+    }
+
+    /// The batch in flight is synced, and the node learns of it.
+    pub(crate) fn sync(&mut self, cx: &mut Context, node: usize) {
+        let host = &mut self.all[node];
+        if host.crashes_at(CrashPoint::Now).is_some() {
+            return self.crash_as_planned(cx, node);
+        }
+        let dies_unreported = host.crashes_at(CrashPoint::BeforeReport).is_some();
+        let Process::Up(running) = &mut host.process else { return };
+        let (batch, written) = running.batch.take().expect("a sync follows a write");
+        let result = written.and_then(|()| batch.sync(&mut host.disk));
+        if result == Ok(()) {
+            running.is_marked = batch.records() == 0;
+            cx.see(Seen::Synced { node });
+        }
+        if dies_unreported {
+            return self.crash_as_planned(cx, node);
+        }
+        let mut ended = Vec::new();
+        if running.store.committed(batch.id(), result, &mut ended).is_err() {
+            return self.fail_stop(cx, node);
+        }
+        if result == Err(DiskError::Full) {
+            // There may be room again since the batch was written, and nobody would tell a second time.
+            running.store.set_full(host.disk.is_full());
+            cx.mattered(FaultKind::DiskFull);
+            cx.see(Seen::Forgot { node });
+        }
+        self.ended(cx, node, ended);
+        self.flush(cx, node);
+        self.idle_later(cx, node);
+    }
+
+    fn ended(&mut self, cx: &mut Context, node: usize, ended: Vec<(StoreToken, StoreOutcome)>) {
+        let generation = self.all[node].generation;
+        let keys: Vec<Vec<Option<u32>>> = match self.all[node].running_mut() {
+            Some(running) => running.keys_waiting.drain(..ended.len()).collect(),
+            None => return,
+        };
+        // All of them are applied by now: what the node reads when it hears of the first may be the work of the last.
+        for ((_, outcome), keys) in ended.iter().zip(&keys) {
+            match outcome {
+                StoreOutcome::Applied { done, .. } => writes_shown(cx, node, keys, done),
+                StoreOutcome::Failed { error } => refused(cx, *error),
+                StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {}
+            }
+        }
+        for (token, outcome) in ended {
+            let Some(running) = self.all[node].running() else { return };
+            if self.all[node].generation != generation || cx.is_broken() {
+                return;
+            }
+            let synced = running.store.synced();
+            self.feed(cx, node, Input::Stored { token, outcome, synced });
+        }
+        if self.all[node].generation == generation {
+            self.seal(cx, node);
+        }
+    }
+
+    /// The tree is written out now and then, so that the log can give up segments.
+    fn flush(&mut self, cx: &mut Context, node: usize) {
+        let plan = &cx.plan.shape.disk;
+        let host = &mut self.all[node];
+        let (generation, slow_by) = (host.generation, host.slow_by);
+        let Process::Up(running) = &mut host.process else { return };
+        running.batches_unflushed += 1;
+        if running.flushing || running.batches_unflushed < plan.flush_after_batches {
+            return;
+        }
+        running.batches_unflushed = 0;
+        running.flushing = true;
+        let position = running.store.tree().applied();
+        let at = cx.now + plan.flush + slow_by;
+        cx.at(at, node, Event::Flushed { node: node as u32, generation, position });
+    }
+
+    /// The disk has room again, and whoever was refused for want of it notices.
+    pub(crate) fn make_room(&mut self, cx: &mut Context, node: usize) {
+        self.all[node].disk.set_capacity(u64::MAX);
+        // A real node that is shut out has closed its log: a mark behind a loss would say that nothing is missing.
+        if let Some(running) = self.all[node].running_mut().filter(|running| running.node.sender().is_some()) {
+            running.store.set_full(false);
+            self.idle_later(cx, node);
+        }
+    }
+
+    fn idle_later(&mut self, cx: &mut Context, node: usize) {
+        let generation = self.all[node].generation;
+        let Some(running) = self.all[node].running_mut() else { return };
+        if running.mark_asked || !running.store.mark_due() {
+            return;
+        }
+        running.mark_asked = true;
+        cx.at(cx.now + MARK_AFTER, node, Event::Idle { node: node as u32, generation });
+    }
+
+    pub(crate) fn idle(&mut self, cx: &mut Context, node: usize) {
+        let Some(running) = self.all[node].running_mut() else { return };
+        running.mark_asked = false;
+        if running.batch.is_some() {
+            return;
+        }
+        if let Some(batch) = running.store.seal_mark() {
+            self.write(cx, node, batch);
+        }
+    }
+
+    /// The disk has failed its node: nothing more is acknowledged, and the process starts again from the disk.
+    fn fail_stop(&mut self, cx: &mut Context, node: usize) {
+        cx.mark("host: the disk failed and the node stopped");
+        let down = self.all[node].down_after_stop;
+        self.crash(cx, node, DiskFate::AnySubset, down);
+    }
+
+    pub(crate) fn crash_as_planned(&mut self, cx: &mut Context, node: usize) {
+        let crash = self.all[node].pending_crash.take().expect("a crash was planned");
+        cx.mattered(FaultKind::Crash);
+        self.crash(cx, node, crash.disk, crash.down);
+    }
+
+    /// A process dies and is started again after a while.
+    pub(crate) fn crash(&mut self, cx: &mut Context, node: usize, fate: DiskFate, down: u64) {
+        if self.all[node].running().is_none() {
+            return;
+        }
+        self.note_reached(cx, node);
+        for event in &self.all[node].backlog {
+            if let Event::Deliver { background, .. } = event {
+                *self.flying.of(*background) -= 1;
+            }
+        }
+        self.all[node].die(fate);
+        self.all[node].stopped_at = cx.now;
+        cx.see(Seen::Forgot { node });
+        cx.said.push(Said::Reset { node: node as u32 });
+        if let Some((recorded, trace)) = &mut self.recording
+            && *recorded == node
+        {
+            // The last life is the one that is kept.
+            *trace = None;
+        }
+        let generation = self.all[node].generation;
+        let at = cx.now.saturating_add(down.max(1));
+        cx.at(at, node, Event::Restart { node: node as u32, generation });
+    }
+
+    /// A process begins.
+    pub(crate) fn start(&mut self, cx: &mut Context, node: usize) {
+        let (founding, shape) = (&self.founding, &cx.plan.shape);
+        let host = &mut self.all[node];
+        // A host may change the settings only after the leases of the last process have expired.
+        let is_binding = |last: &Config| cx.now < host.stopped_at + last.lease_horizon().as_micros();
+        let last = host.config.take().filter(is_binding);
+        let config = last.unwrap_or_else(|| node_settings::draw(shape, &self.config, node, host.generation));
+        host.config = Some(config.clone());
+        // Whoever had been a member and finds an empty disk may be started as new by mistake: its peers must notice.
+        let mistaken = host.was_member && host.stream.one_in(2);
+        let empty = match host.is_founder && !mistaken {
+            true => EmptyDisk::Found,
+            false => EmptyDisk::StayBlank,
+        };
+        match host.start(founding, &config, &shape.disk, shape.seed, empty) {
+            Ok((start, lost)) => self.started(cx, node, start, &lost),
+            Err(error) => self.not_started(cx, node, error),
+        }
+    }
+
+    fn started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost]) {
+        if self.all[node].disk.has_broken_its_word() {
+            cx.deceived(node);
+        } else if start == Start::Recovered {
+            self.compare_log(cx, node);
+        }
+        let sender = self.all[node].running().and_then(|running| running.node.sender());
+        if let Some(witnesses) = &mut self.witnesses {
+            witnesses.started(node, self.all.len(), sender);
+        }
+        cx.see(Seen::Started { node, lost, recovered: start == Start::Recovered });
+        if start == Start::Recovered {
+            self.compare_recovered(cx, node);
+        }
+        cx.mark(match start {
+            Start::Founded => "host: founded",
+            Start::Recovered => "host: recovered",
+            Start::Blank => "host: blank",
+        });
+        cx.said.push(Said::Started { node: node as u32 });
+        // The first tick starts the boot.
+        self.feed(cx, node, Input::Tick);
+    }
+
+    /// A log that reports no loss reaches as far as it was durable. Rot is no excuse, unless no mark was left
+    /// to tell the newest batch from a torn one. Then the disk is an older copy of itself.
+    fn compare_log(&mut self, cx: &mut Context, node: usize) {
+        let Some((synced, recovered)) = self.all[node].fallen_back() else { return };
+        if !self.all[node].may_hide_rot {
+            return cx.see(Seen::Shortened { node, synced, recovered });
+        }
+        cx.mark("host: rot has taken the end of a log unnoticed");
+        self.witnesses.iter_mut().for_each(|witnesses| witnesses.put_back(node));
+        cx.see(Seen::Replaced { node, is_empty: false });
+    }
+
+    /// What was on disk before is there again.
+    fn compare_recovered(&self, cx: &mut Context, node: usize) {
+        let Some(running) = self.all[node].running() else { return };
+        let tree = running.store.tree();
+        let readable = |key: &usize| !tree.is_damaged(&cx.keys[*key].row());
+        for key in (0..cx.keys.len()).filter(readable).collect::<Vec<_>>() {
+            let found = tree.record(&cx.keys[key].row());
+            let held = found.map_or(Summary::ABSENT, Record::summary);
+            cx.see(Seen::Recovered { node, key, held: &held });
+        }
+    }
+
+    fn not_started(&mut self, cx: &mut Context, node: usize, error: OpenError) {
+        let is_passing = matches!(error, OpenError::Log(wal::OpenError::Disk(_)));
+        if !is_passing {
+            cx.see(Seen::NotOpened { node, why: error.to_string() });
+        }
+        self.note_reached(cx, node);
+        let host = &mut self.all[node];
+        cx.mark("host: the store could not be opened");
+        host.open_failures += 1;
+        if host.is_given_up() {
+            return;
+        }
+        let generation = host.generation;
+        let at = cx.now + REOPEN_AFTER;
+        cx.at(at, node, Event::Restart { node: node as u32, generation });
+    }
+}
+
+/// Which kind of record armed a fault of the disk.
+fn kind_of(fault: &super::disk::Fault) -> FaultKind {
+    use super::disk::Fault;
+    match fault {
+        Fault::CreateFails => FaultKind::CreateFails,
+        Fault::WriteFails { .. } => FaultKind::WriteFails,
+        Fault::SyncFails { .. } => FaultKind::SyncFails,
+        Fault::ReadFails => FaultKind::ReadFails,
+        Fault::WriteMisdirected { .. } | Fault::ReadMisdirected { .. } => FaultKind::Misdirect,
+    }
+}

@@ -1,0 +1,96 @@
+//! The simulated store tells the story that every store tells, with crashes between any two moments of its disk.
+
+#[path = "../../../../core/tests/store/conformance.rs"]
+mod conformance;
+
+use super::disk::SimDisk;
+use super::tree::SimTree;
+use conformance::{Subject, scan_while_writes_go_on, story, tell};
+use proptest::prelude::*;
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::storage::store::Store;
+use quorate_core::storage::wal::{self, Disk};
+use quorate_core::types::id::{Owner, StoreToken};
+
+struct Simulated {
+    store: Store<SimTree>,
+    disk: SimDisk,
+}
+
+fn options(salt: u64) -> wal::Options {
+    let (segment_bytes, batch_bytes_max, record_bytes_max) = (1 << 20, 512 << 10, 64 << 10);
+    wal::Options { segment_bytes, batch_bytes_max, record_bytes_max, salt, ..wal::Options::default() }
+}
+
+impl Simulated {
+    fn new() -> Self {
+        let mut disk = SimDisk::new(u64::MAX);
+        let (store, opened) = Store::open(&mut disk, SimTree::default(), options(1)).unwrap();
+        assert!(opened.lost.is_empty());
+        Self { store, disk }
+    }
+}
+
+impl Subject for Simulated {
+    fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
+        self.store.submit(StoreToken { owner: Owner::Replica, number }, op)
+    }
+
+    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
+        let mut ended = Vec::new();
+        while let Some(batch) = self.store.seal() {
+            let result = batch.write(&mut self.disk).and_then(|()| batch.sync(&mut self.disk));
+            self.store.committed(batch.id(), result, &mut ended).unwrap();
+        }
+        ended.into_iter().map(|(token, outcome)| (token.number, outcome)).collect()
+    }
+
+    fn crash(&mut self, chance: u64) -> bool {
+        // In the middle of a batch, before its sync or after it, or with nothing under way.
+        if !chance.is_multiple_of(3)
+            && let Some(batch) = self.store.seal()
+        {
+            batch.write(&mut self.disk).unwrap();
+            if chance % 3 == 1 {
+                batch.sync(&mut self.disk).unwrap();
+            }
+        }
+        let mut tree = std::mem::take(self.store.tree_mut());
+        tree.throw_back((chance >> 8) as usize % (tree.unflushed() + 1));
+        let mut random = chance | 1;
+        self.disk.crash(|below| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (random >> 33) % below
+        });
+        let (store, opened) = Store::open(&mut self.disk, tree, options(chance)).unwrap();
+        assert!(opened.lost.is_empty(), "{:?}", opened.lost);
+        self.store = store;
+        true
+    }
+
+    fn flush(&mut self) {
+        let position = self.store.tree().applied();
+        self.store.tree_mut().flushed(position);
+        for segment in self.store.flushed(position) {
+            self.disk.delete(segment).unwrap();
+        }
+    }
+
+    fn keys(&self) -> u64 {
+        self.store.tree().keys()
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(512))]
+
+    #[test]
+    fn a_simulated_store_is_the_model(turns in story()) {
+        tell(Simulated::new(), turns);
+    }
+}
+
+#[test]
+fn a_large_partition_is_scanned_while_writes_go_on() {
+    scan_while_writes_go_on(Simulated::new(), 100_000);
+}

@@ -1,0 +1,51 @@
+//! What a voter promises, and whether its disk says the same in that moment.
+
+use crate::world::machine::tree::SimTree;
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::io::storage_op::{Fact, Vote};
+use quorate_core::types::id::{Epoch, NodeId, Term};
+use quorate_core::types::row::RowValue;
+use quorate_core::{Effect, Node};
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::world) enum Promise {
+    Vote { term: Term, to: NodeId },
+    Entries { up_to: Epoch },
+}
+
+impl Promise {
+    pub(in crate::world) fn of(effect: &Effect) -> Option<Self> {
+        let Effect::Send { to, message } = effect else { return None };
+        match message.body {
+            Body::ConfigLog(ConfigLogMessage::Vote { asked, is_trial: false, is_given: true, .. }) => {
+                Some(Self::Vote { term: asked, to: *to })
+            }
+            Body::ConfigLog(ConfigLogMessage::Appended { is_fitting: true, up_to, .. }) => {
+                Some(Self::Entries { up_to })
+            }
+            _ => None,
+        }
+    }
+
+    /// What of it is not on the disk, in words. Of entries only the last of the log can be looked up, and what was read needs no row.
+    pub(in crate::world) fn unkept(self, node: &Node, tree: &SimTree) -> Option<String> {
+        let held = |row| match tree.value(&row)? {
+            RowValue::Bytes(bytes) => Fact::decode(bytes),
+            RowValue::Record(_) => None,
+        };
+        match self {
+            Self::Vote { term, to } => {
+                let vote = Fact::Vote(Vote { term, given_to: Some(to) });
+                (held(vote.row()) != Some(vote)).then(|| format!("its vote for {to} in term {term}"))
+            }
+            Self::Entries { up_to } => {
+                let last = node
+                    .last_entry()
+                    .filter(|last| last.epoch == up_to && node.cluster().is_some_and(|read| read.epoch() < up_to))?;
+                let is_there =
+                    matches!(held(Fact::entry_row(up_to)), Some(Fact::Entry { entry, .. }) if entry.term == last.term);
+                (!is_there).then(|| format!("entry {up_to} of term {}", last.term))
+            }
+        }
+    }
+}

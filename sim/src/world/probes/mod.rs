@@ -1,0 +1,5 @@
+//! Probes that inspect the disks of simulated nodes and report their contents to the oracles.
+
+pub(crate) mod chain;
+pub(crate) mod garbage;
+pub(crate) mod merkle;
