@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Where this package is in Quorate's repository.
-const PATH_IN_REPOSITORY: &str = "runtime";
+const PATH_IN_REPOSITORY: &str = match env!("CARGO_PKG_NAME").as_bytes() {
+    // The server reports the commit too; its build script is a symbolic link to this file.
+    b"quorate-server" => "runtime/server",
+    _ => "runtime",
+};
 
 fn main() {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));

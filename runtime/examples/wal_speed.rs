@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::wal::{Committed, Log, Options};
-use quorate_runtime::disk::FileDisk;
+use quorate_storage::disk::FileDisk;
 
 const FILE_BYTES: u64 = 64 << 20;
 const BLOCK_BYTES: u64 = 4_096;

@@ -1,8 +1,126 @@
 //! `quorate`: the front door. One binary, two halves that never mix: `sim`, `replay`, `trace` and `check` work offline;
 //! `serve`, `get`, `put`, `del`, `bench` and `demo` are the real store. This is the only place that knows all rooms.
 
+#[cfg(feature = "store")]
+mod bench;
+mod build_info;
 mod cli;
+#[cfg(feature = "store")]
+mod demo;
+mod html;
 
-fn main() -> std::process::ExitCode {
-    cli::run()
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use cli::console::{Console, Globals};
+use cli::exit::{Ended, Exit, Failure};
+use cli::files::Files;
+
+/// A distributed key-value store whose whole protocol is a value you feed: simulate it, serve it, judge it, replay it
+#[derive(Parser, Debug)]
+#[command(
+    name = "quorate",
+    version = cli::version::LINE,
+    disable_help_subcommand = true,
+    arg_required_else_help = true,
+    after_help = "Exit codes: quorate help exit-codes. Words: quorate help terms"
+)]
+struct Cli {
+    #[command(flatten)]
+    globals: Globals,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    Sim(Box<cli::sim::Sim>),
+    Replay(cli::replay::Replay),
+    Trace(cli::trace::Trace),
+    Check(cli::check::Check),
+    #[cfg(feature = "store")]
+    Config(cli::config::Config),
+    #[cfg(feature = "store")]
+    Serve(cli::serve::Serve),
+    #[cfg(feature = "store")]
+    Cluster(cli::cluster::Cluster),
+    #[cfg(feature = "store")]
+    Demo(demo::Demo),
+    #[cfg(feature = "store")]
+    Get(cli::kv::Get),
+    #[cfg(feature = "store")]
+    Siblings(cli::kv::Siblings),
+    #[cfg(feature = "store")]
+    Put(cli::kv::Put),
+    #[cfg(feature = "store")]
+    Cas(cli::kv::Cas),
+    #[cfg(feature = "store")]
+    Del(cli::kv::Del),
+    #[cfg(feature = "store")]
+    Key(cli::key::Key),
+    #[cfg(feature = "store")]
+    Keys(cli::keys::Keys),
+    #[cfg(feature = "store")]
+    Bench(bench::Bench),
+    Version(cli::version::Version),
+    Completion(cli::completion::Completion),
+    Help(cli::help::Help),
+}
+
+/// Parses the command line and runs the command.
+fn main() -> ExitCode {
+    let matches = cli::examples::under(Cli::command()).try_get_matches();
+    let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            // Help and version are results; a reader that has gone is nobody's failure.
+            let _ = error.print();
+            return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
+        }
+    };
+    let console = Console::new(&cli.globals);
+    match Files::of_shared_flags(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
+        Ok(exit) => exit.into(),
+        Err(Failure { exit, error }) => {
+            console.complain("error", cli::exit::words(&error));
+            exit.into()
+        }
+    }
+}
+
+fn dispatch(command: Command, console: &Console) -> Ended {
+    match command {
+        Command::Sim(sim) => sim.run(console),
+        Command::Replay(replay) => replay.run(console),
+        Command::Trace(trace) => trace.run(console),
+        Command::Check(check) => check.run(console),
+        #[cfg(feature = "store")]
+        Command::Config(config) => config.run(console),
+        #[cfg(feature = "store")]
+        Command::Serve(serve) => serve.run(console),
+        #[cfg(feature = "store")]
+        Command::Cluster(cluster) => cluster.run(console),
+        #[cfg(feature = "store")]
+        Command::Demo(demo) => demo.run(console),
+        #[cfg(feature = "store")]
+        Command::Get(get) => get.run(console),
+        #[cfg(feature = "store")]
+        Command::Siblings(siblings) => siblings.run(console),
+        #[cfg(feature = "store")]
+        Command::Put(put) => put.run(console),
+        #[cfg(feature = "store")]
+        Command::Cas(cas) => cas.run(console),
+        #[cfg(feature = "store")]
+        Command::Del(del) => del.run(console),
+        #[cfg(feature = "store")]
+        Command::Key(key) => key.run(console),
+        #[cfg(feature = "store")]
+        Command::Keys(keys) => keys.run(console),
+        #[cfg(feature = "store")]
+        Command::Bench(bench) => bench.run(console),
+        Command::Version(version) => version.run(console),
+        Command::Completion(completion) => completion.run(),
+        Command::Help(help) => help.run(cli::examples::under(Cli::command())),
+    }
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::wal::{Disk, DiskError, SegmentId};
-use quorate_runtime::disk::{DirectoryError, FileDisk};
+use quorate_storage::disk::{DirectoryError, FileDisk};
 use tempfile::TempDir;
 use wal_model::{TestDisk, World, steps};
 

@@ -19,8 +19,8 @@ use signal_hook::flag;
 use super::console::{Console, Format, ResultFile, create, finish};
 use super::exit::{Ended, Exit, Failure, OrExit};
 use super::files::{Files, STDIN};
-use super::pages::history::Picture;
 use super::units;
+use crate::html::history::Picture;
 
 /// Judge recorded histories: does some order explain every answer?
 #[derive(Args, Debug)]

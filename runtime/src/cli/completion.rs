@@ -15,7 +15,7 @@ pub(crate) struct Completion {
 impl Completion {
     pub(crate) fn run(&self) -> Ended {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut super::Cli::command(), "quorate", &mut script);
+        clap_complete::generate(self.shell, &mut crate::Cli::command(), "quorate", &mut script);
         super::console::finish(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
         Ok(Exit::Ok)
     }

@@ -14,7 +14,7 @@ use anstyle::{AnsiColor, Style};
 use clap::{Args, ValueEnum};
 use console::Term;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
-use quorate_runtime::side_channel;
+use quorate_console::stderr;
 
 use super::exit::{Exit, Failure, OrExit};
 
@@ -189,7 +189,7 @@ impl Progress {
 /// Says something to whoever watches, as it stands. A reader that is gone or has stopped reading ends and holds up
 /// nothing.
 pub(crate) fn tell(text: impl Display) {
-    side_channel::stderr().say(text.to_string());
+    stderr::stderr().say(text.to_string());
 }
 
 /// Shows a line of a result that goes on also when nobody reads it any more (`| head`).
@@ -243,7 +243,7 @@ impl TermLike for Terminal {
     }
     fn flush(&self) -> io::Result<()> {
         let drawn = std::mem::take(&mut *self.drawn.lock().unwrap_or_else(PoisonError::into_inner));
-        side_channel::stderr().push(drawn.into_bytes());
+        stderr::stderr().push(drawn.into_bytes());
         Ok(())
     }
 }

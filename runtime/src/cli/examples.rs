@@ -124,7 +124,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// The command line with its examples.
-pub(super) fn under(root: Command) -> Command {
+pub(crate) fn under(root: Command) -> Command {
     EXAMPLES.iter().fold(root, |root, (path, lines)| {
         let widest = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
         let line = |(line, does): &(&str, &str)| format!("  {line:widest$}  {does}").trim_end().to_owned();
@@ -150,7 +150,7 @@ mod tests {
         for (path, lines) in EXAMPLES {
             for (line, _) in *lines {
                 assert!(line.starts_with(&format!("quorate {path}")), "{line} stands under {path}");
-                let parsed = super::super::Cli::command().try_get_matches_from(line.split(' '));
+                let parsed = crate::Cli::command().try_get_matches_from(line.split(' '));
                 assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
             }
         }

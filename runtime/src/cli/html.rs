@@ -11,14 +11,14 @@ use quorate_sim::{Journey, Session, run};
 use quorate_traces::words::counted;
 
 use super::console::{Console, Format, create, finish};
+use super::debugger::{Place, walk_to};
 use super::exit::{Ended, Exit, Failure};
 use super::files::Files;
-use super::pages::run::Picture;
 use super::sim::WallTime;
 use super::sim::select::{Selection, Subject};
-use super::walk::{Place, walk_to};
 use super::why::needs;
 use super::{units, version};
+use crate::html::run::Picture;
 
 /// Draw a run as a page for any browser: who said what to whom, and what led to its end
 #[derive(Args, Debug)]

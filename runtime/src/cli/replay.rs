@@ -19,11 +19,11 @@ use quorate_traces::PlanTrace;
 use serde_json::json;
 
 use super::console::{Console, Format, ResultFile, finish};
+use super::debugger::{Place, interact, save, walk_to, whereabouts};
 use super::events::{About, Wanted};
 use super::exit::{Ended, Exit, Failure};
 use super::files::{Files, STDIN};
 use super::sim::select::{Selection, Subject};
-use super::walk::{Place, interact, save, walk_to, whereabouts};
 use super::{panics, recording, version};
 
 /// Run a trace, a snapshot or a seed again, to its end or step by step

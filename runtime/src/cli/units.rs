@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-pub(crate) use quorate_runtime::readable::{grouped, show};
+pub(crate) use quorate_console::format::{grouped, show};
 
 #[cfg_attr(not(feature = "store"), allow(dead_code))]
 const SIZES: [(&str, u64); 7] = [

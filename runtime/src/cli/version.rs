@@ -7,9 +7,8 @@ use serde_json::json;
 
 use super::console::{Console, Format, ResultFile};
 use super::exit::{Ended, Exit};
+pub(super) use crate::build_info::{COMMIT, short_commit};
 
-/// The commit this was built from, or `unknown`.
-pub(crate) const COMMIT: &str = env!("QUORATE_COMMIT");
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const FEATURES: &[&str] = if cfg!(feature = "store") { &["store"] } else { &[] };
 
@@ -27,11 +26,6 @@ pub(crate) struct Version {
 pub(crate) fn core() -> &'static str {
     static CORE: LazyLock<String> = LazyLock::new(quorate_sim::build_fingerprint);
     &CORE
-}
-
-/// The commit as headlines show it.
-pub(crate) fn short_commit() -> &'static str {
-    COMMIT.get(..7).unwrap_or(COMMIT)
 }
 
 /// The commit and whether what is checked out has changed since: `3f2c1ab (clean)`. Outside a checkout of that commit

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use quorate_core::id::{ClusterId, NodeId};
 use quorate_core::wire::Hello;
-use quorate_runtime::config::{Config, EngineSettings, Settings};
-use quorate_runtime::metrics::Metrics;
-use quorate_runtime::server::{ServeError, serve};
+use quorate_server::config::{Config, EngineSettings, Settings};
+use quorate_server::observe::metrics::Metrics;
+use quorate_server::process::{ServeError, serve};
 
 /// How long a test waits for what must come: long enough for a machine that has much else to do.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -526,7 +526,7 @@ pub(crate) fn serve_as_told() {
         let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).unwrap();
         term.recv().await;
     };
-    let started = |serving: &quorate_runtime::server::Serving| {
+    let started = |serving: &quorate_server::process::Serving| {
         println!("serving after {:?}, replayed {}", serving.took, serving.replayed);
     };
     if let Err(error) = serve(settings, metrics, started, stop) {

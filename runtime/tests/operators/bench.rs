@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::machines::{Machines, quorate};
+use crate::harness::{Machines, quorate};
 
 #[test]
 fn every_workload_reads_what_was_written_before() {

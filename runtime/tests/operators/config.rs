@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::machines::quorate;
+use crate::harness::quorate;
 
 const MEMBERS: &str = "n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
-use crate::machines::PATIENCE;
+use crate::harness::PATIENCE;
 
 struct Demo {
     process: Child,

@@ -3,18 +3,18 @@
 
 mod bench;
 mod config;
-mod copies;
+mod data_loss;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;
-mod growth;
-mod leaders;
-mod losses;
-mod machines;
+mod harness;
+mod leadership;
 mod members;
-mod page;
 mod recording;
-mod refused;
+mod repair;
+mod scale_out;
 mod settings;
 mod sloppy;
+mod stale_data;
 mod status;
+mod status_page;

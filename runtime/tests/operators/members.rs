@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::machines::{Machines, PATIENCE, quorate, until};
+use crate::harness::{Machines, PATIENCE, quorate, until};
 
 fn members(machines: &Machines, at: usize) -> Vec<Value> {
     let report: Value = serde_json::from_str(&machines.ask(at, "/v1/status")).unwrap();

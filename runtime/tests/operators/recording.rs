@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::machines::{Machines, quorate};
+use crate::harness::{Machines, quorate};
 
 #[test]
 fn a_node_that_was_recorded_is_lived_again_and_a_difference_is_named() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::machines::{Machines, until};
+use crate::harness::{Machines, until};
 
 #[test]
 fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {

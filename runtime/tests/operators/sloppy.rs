@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::machines::{Machines, quorate};
+use crate::harness::{Machines, quorate};
 
 /// Two copies among three members: the third can stand in.
 const KEYSPACE: &str = "\n[[keyspace]]\nprefix = \"loose:\"\nn = 2\nr = 2\nw = 2\nsloppy = true\n";

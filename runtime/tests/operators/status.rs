@@ -1,6 +1,6 @@
 //! `quorate cluster status`, asked while real nodes come and go.
 
-use crate::machines::{Machines, quorate};
+use crate::harness::{Machines, quorate};
 
 /// The verdict of the first line, and what stands behind its epoch.
 fn headline(said: &str) -> (&str, &str) {

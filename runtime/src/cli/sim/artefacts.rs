@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::Files;
-use crate::cli::pages::sweep::Picture;
+use crate::html::sweep::Picture;
 
 /// The name of the report that can be merged.
 pub(super) const REPORT: &str = "report.json";

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 
 use super::select::{self, Faults, Selection, Setting, Subject};
 use crate::cli::console::{Console, Format, ResultFile};
+use crate::cli::debugger::{Place, walk_to};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::files::Files;
-use crate::cli::walk::{Place, walk_to};
 use crate::cli::{panics, units};
 
 /// Futures with other luck, if neither seeds nor changes are named.

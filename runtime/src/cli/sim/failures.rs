@@ -19,8 +19,8 @@ use super::{Run, WallTime};
 use crate::cli::console::{Console, Format, Progress, print_line, tell};
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::{is_same_file, resolve};
-use crate::cli::pages::run::Picture;
 use crate::cli::{panics, version};
+use crate::html::run::Picture;
 
 /// Kinds of failures that are told in full.
 const TOLD_MAX: usize = 3;

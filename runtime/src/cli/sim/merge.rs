@@ -9,8 +9,8 @@ use quorate_sim::tally::Tally;
 use super::artefacts::{ALL, FAILURE_LIST, REPORT, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
-use crate::cli::pages::sweep::Picture;
 use crate::cli::units::{self, grouped};
+use crate::html::sweep::Picture;
 
 /// Add up the reports of a sweep's shards
 #[derive(Args, Debug)]

@@ -15,8 +15,8 @@ use super::verify::{parting, verify};
 use super::{Run, summary};
 use crate::cli::console::{Console, Format, Progress, finish, tell};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
-use crate::cli::pages::sweep::{Costs, Picture};
 use crate::cli::{panics, units, version};
+use crate::html::sweep::{Costs, Picture};
 
 /// Of so many seeds one is run twice; failing seeds always are.
 const VERIFIED_ONE_IN: u64 = 20;

@@ -16,7 +16,7 @@ use quorate_sim::{Difference, differences, draw, run};
 
 use super::select::{self, Selection};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
-use crate::cli::{itself, panics};
+use crate::cli::{current_exe, panics};
 
 /// Fields of one node that are told.
 const FIELDS_MAX: usize = 12;
@@ -58,7 +58,7 @@ struct Other {
 
 impl Other {
     fn start(arguments: &[&str], flags: &str) -> io::Result<Self> {
-        let mut command = Command::new(itself::path()?);
+        let mut command = Command::new(current_exe::path()?);
         command.args(arguments).args(flags.split_whitespace()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::null()).spawn()?;
         let input = child.stdin.take();

@@ -1,0 +1,13 @@
+//! Console output shared by the Quorate server and its command line.
+//!
+//! | module             | contents                                                          |
+//! |--------------------|-------------------------------------------------------------------|
+//! | [`stderr`]         | a writer for standard error that a slow reader cannot block       |
+//! | [`mod@format`]     | sizes, counts and durations in human-readable form                |
+//! | [`log`]            | log macros with stable targets                                    |
+//! | [`failure_counts`] | counts of failed and slow requests, which are logged as a summary |
+
+pub mod failure_counts;
+pub mod format;
+pub mod log;
+pub mod stderr;

@@ -1,0 +1,40 @@
+//! `/v1/events` and `/v1/epochs`: what has happened of late, the oldest first. Both begin anew with each start of the process.
+
+use super::Status;
+use crate::observe::epoch_history::{EpochChange, Steps};
+use crate::observe::log_tail::{LogLine, log_tail};
+use serde_json::{Value, json};
+
+/// The lines of the log whose events begin with `of`, as `quorate cluster events` has those of all nodes.
+pub(super) fn events(status: &Status, of: &str) -> Value {
+    let cluster = status.cluster();
+    let event = |line: &LogLine| {
+        let mut event = log_line(line);
+        event["node"] = cluster.own_name().into();
+        event
+    };
+    let events: Vec<Value> = log_tail().lines().iter().filter(|line| line.event.starts_with(of)).map(event).collect();
+    json!({ "schema": "quorate.events/1", "events": events })
+}
+
+pub(super) fn log_line(line: &LogLine) -> Value {
+    json!({ "time": line.time, "level": line.level.as_str(), "event": line.event, "text": line.text })
+}
+
+pub(super) fn epochs(status: &Status) -> Value {
+    let changes: Vec<Value> = status.metrics.epochs.changes().iter().map(change).collect();
+    let cluster = status.cluster();
+    json!({ "schema": "quorate.epochs/1", "epoch": cluster.epoch(), "seen_by": cluster.own_name(), "changes": changes })
+}
+
+fn change(change: &EpochChange) -> Value {
+    let EpochChange { time, after, epoch, term, members, voters, steps } = change;
+    let Steps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = steps;
+    let members = members.iter().map(|(name, became)| json!({ "name": name, "change": became.label() }));
+    json!({
+        "epoch": epoch, "after": after, "time": time, "summary": change.to_string(), "term": term,
+        "members": members.collect::<Vec<_>>(), "voters": voters,
+        "moves": { "begun": moves_begun, "done": moves_done, "aborted": moves_aborted },
+        "copies": { "out": copies_out, "joining": copies_joining, "counted": copies_counted },
+    })
+}

@@ -1,0 +1,245 @@
+//! `/v1/kv/KEY`: one key over HTTP, for scripts and for whoever has no Redis client at hand.
+//!
+//! | request | is answered with |
+//! |---|---|
+//! | `GET` | 200 and the value; 404; 300 and all values as JSON, where several stand beside each other |
+//! | `PUT` | 204 |
+//! | `DELETE` | 204 |
+//! | the same with `If-Match: "…"`, `If-Match: *` or `If-None-Match: *` | 204, or 412 and nothing was changed; keys of chains only |
+//!
+//! `ETag` is the version of a value, as `Q.VERSION` has it. `X-Quorate-Context` says what its client has seen, and comes back with a write.
+//! `?level=` is the consistency level. `X-Quorate-Sloppy: hints=1` says that others stood in for so many homes: that answer is no quorum.
+//!
+//! What was refused, and so not done, is a 4xx, or 503 for what passes by itself. **504 means that nobody knows whether it was done.**
+//!
+//! A translator at the counter: each request is a command on a connection of its own within this process, so limits, levels, the
+//! password and the words of errors are those of the client port. Where there is a password for clients, `Authorization` brings it.
+
+use super::connections::Caller;
+use super::{Status, auth, json};
+use crate::client::{Answer, Answered, Asked, Connection, Verb, ask, text_or_base64};
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path, Query, State};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+
+/// No request may ask for more time than this.
+const PATIENCE: Duration = Duration::from_secs(65);
+const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
+const SLOPPY: HeaderName = HeaderName::from_static("x-quorate-sloppy");
+
+/// The way to the node's data.
+#[derive(Debug)]
+pub struct Data {
+    /// Takes one end of each connection.
+    pub door: UnboundedSender<UnixStream>,
+    /// Clients have to say one.
+    pub has_password: bool,
+}
+
+/// What has to be there, in the words of `Q.CAS`.
+#[derive(Debug, PartialEq, Eq)]
+enum Condition<'h> {
+    None,
+    Absent,
+    Present,
+    Version(&'h str),
+}
+
+pub(super) async fn serve(
+    State(status): State<Arc<Status>>,
+    ConnectInfo(caller): ConnectInfo<Caller>,
+    Path(key): Path<String>,
+    Query(query): Query<BTreeMap<String, String>>,
+    method: Method,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let Some(data) = status.data.get() else { return later("this node does not serve yet\n") };
+    let password = if data.has_password { auth::offered(&headers) } else { None };
+    if data.has_password && password.is_none() {
+        return challenge("the password of clients is needed\n");
+    }
+    if !data.has_password
+        && let Some(refusal) = auth::refusal(status.token.as_ref(), caller, &headers)
+    {
+        return refusal;
+    }
+    let condition = match condition(matches!(method, Method::GET | Method::HEAD), &headers) {
+        Ok(condition) => condition,
+        Err(words) => return (StatusCode::BAD_REQUEST, words).into_response(),
+    };
+    if let Some(unknown) = query.keys().find(|name| *name != "level") {
+        return (StatusCode::BAD_REQUEST, format!("there is no parameter '{unknown}', only level\n")).into_response();
+    }
+    let context = headers.get(CONTEXT).and_then(|value| value.to_str().ok());
+    let level = query.get("level").map(String::as_str);
+    let asked = Asked { key: key.as_bytes(), value: &body, level, context, ..Asked::default() };
+    match answer(data, password.as_deref(), &method, condition, &asked).await {
+        Ok(answered) => respond(&method, &headers, answered),
+        // What was sent may have been done.
+        Err(error) if method == Method::GET => later(format!("no answer came: {error}\n")),
+        Err(error) => unknown(&format!("no answer came: {error}")),
+    }
+}
+
+/// Asks the node.
+async fn answer(
+    data: &Data,
+    password: Option<&[u8]>,
+    method: &Method,
+    condition: Condition<'_>,
+    asked: &Asked<'_>,
+) -> std::io::Result<Answered> {
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    data.door.send(theirs).map_err(|_| std::io::Error::other("this node is stopping"))?;
+    let mut connection = Connection::over(tokio::net::UnixStream::from_std(ours)?);
+    if let Some(password) = password
+        && let Some(words) = connection.authenticate(password, PATIENCE).await?
+    {
+        return Ok(Answered::plain(Answer::Failed(words)));
+    }
+    let (key, value) = (asked.key, asked.value);
+    let words: Vec<&[u8]> = match (method == Method::DELETE, condition) {
+        (_, Condition::None) => {
+            let verb = match *method {
+                Method::GET | Method::HEAD => Verb::Get,
+                Method::DELETE => Verb::Delete,
+                _ => Verb::Put,
+            };
+            return ask(&mut connection, verb, asked, PATIENCE).await;
+        }
+        (true, Condition::Version(version)) => vec![b"DELEX", key, b"VERSION", version.as_bytes()],
+        (true, Condition::Present) => vec![b"DELEX", key],
+        // Nothing is there, so nothing is to be deleted.
+        (true, Condition::Absent) => {
+            return Ok(Answered::plain(Answer::Failed("ERR a DELETE takes If-Match".to_owned())));
+        }
+        (false, Condition::Version(version)) => vec![b"Q.CAS", key, b"VERSION", version.as_bytes(), value],
+        (false, Condition::Absent) => vec![b"SET", key, value, b"NX"],
+        (false, Condition::Present) => vec![b"SET", key, value, b"XX"],
+    };
+    Ok(Answered::of_attempt(connection.call(&words, PATIENCE).await?))
+}
+
+/// What the headers say has to be there for a write. A read has no condition here: [`respond`] tells whether its value is still known.
+fn condition(is_read: bool, headers: &HeaderMap) -> Result<Condition<'_>, &'static str> {
+    let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default().trim());
+    match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
+        (None, None) => Ok(Condition::None),
+        (None, Some(_)) if is_read => Ok(Condition::None),
+        (Some(_), _) if is_read => Err("a read takes If-None-Match alone\n"),
+        (Some("*"), None) => Ok(Condition::Present),
+        (None, Some("*")) => Ok(Condition::Absent),
+        (Some(tag), None) => {
+            let version = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).filter(|tag| !tag.contains('"'));
+            version.map(Condition::Version).ok_or("If-Match takes *, or one ETag as it came, with its quotes\n")
+        }
+        (None, Some(_)) => Err("of a write If-None-Match takes * only; nothing was changed\n"),
+        (Some(_), Some(_)) => Err("a request has one condition: If-Match or If-None-Match\n"),
+    }
+}
+
+fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response {
+    let sloppy = answered.is_sloppy().then(|| format!("hints={}", answered.hints));
+    let Answered { answer, version, context, siblings, .. } = answered;
+    let tag = version.map(|version| format!("\"{version}\""));
+    let is_known = || {
+        tag.is_some()
+            && headers.get(header::IF_NONE_MATCH).map(|known| known.as_bytes()) == tag.as_deref().map(str::as_bytes)
+    };
+    let mut response = match answer {
+        Answer::Value(_) if is_known() => StatusCode::NOT_MODIFIED.into_response(),
+        Answer::Value(value) if siblings.is_empty() => value.into_response(),
+        Answer::Value(first) => {
+            let values: Vec<_> = std::iter::once(&first).chain(&siblings).map(|value| text_or_base64(value)).collect();
+            (StatusCode::MULTIPLE_CHOICES, json(&json!({ "values": values }))).into_response()
+        }
+        Answer::Missing => (StatusCode::NOT_FOUND, "the key holds nothing\n").into_response(),
+        Answer::Stored => StatusCode::NO_CONTENT.into_response(),
+        Answer::Unmet => {
+            (StatusCode::PRECONDITION_FAILED, "the key holds something else; nothing was changed\n").into_response()
+        }
+        Answer::Unknown(words) => unknown(&words),
+        Answer::Failed(words) => refused(&words),
+    };
+    let told = [(header::ETAG, tag.filter(|_| method != Method::DELETE)), (CONTEXT, context), (SLOPPY, sloppy)];
+    for (name, value) in told {
+        if let Some(value) = value.and_then(|value| value.parse().ok()) {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    response
+}
+
+/// Nothing was done; by the first word it is known whether it is worth trying again.
+fn refused(words: &str) -> Response {
+    match words.split(' ').next() {
+        Some("NOAUTH" | "WRONGPASS") => challenge(format!("{words}\n")),
+        _ if words.starts_with("ERR max number") => later(format!("{words}\n")),
+        Some("ERR" | "LEVEL" | "SIBLINGS") => (StatusCode::BAD_REQUEST, format!("{words}\n")).into_response(),
+        Some(_) | None => later(format!("{words}\n")),
+    }
+}
+
+fn unknown(words: &str) -> Response {
+    (StatusCode::GATEWAY_TIMEOUT, format!("nobody knows whether it was done: {words}\n")).into_response()
+}
+
+fn later(words: impl Into<String>) -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], words.into()).into_response()
+}
+
+fn challenge(words: impl Into<String>) -> Response {
+    let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate clients\", charset=\"UTF-8\"")];
+    (StatusCode::UNAUTHORIZED, challenge, words.into()).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_are_read_from_two_headers() {
+        for (matches, none_matches, expected) in [
+            (None, None, Ok(Condition::None)),
+            (Some("*"), None, Ok(Condition::Present)),
+            (None, Some("*"), Ok(Condition::Absent)),
+            (Some("\"7.n1.i2.3\""), None, Ok(Condition::Version("7.n1.i2.3"))),
+            (None, Some("\"7.n1.i2.3\""), Err(())),
+            (Some("7.n1.i2.3"), None, Err(())),
+            (Some("\"a\", \"b\""), None, Err(())),
+            (Some("*"), Some("*"), Err(())),
+        ] {
+            let mut headers = HeaderMap::new();
+            for (name, value) in [(header::IF_MATCH, matches), (header::IF_NONE_MATCH, none_matches)] {
+                value.map(|value| headers.insert(name, value.parse().unwrap()));
+            }
+            assert_eq!(condition(false, &headers).map_err(drop), expected, "{matches:?} {none_matches:?}");
+            // Whatever a read says, it is never taken for a write.
+            let of_read = if matches.is_none() { Ok(Condition::None) } else { Err(()) };
+            assert_eq!(condition(true, &headers).map_err(drop), of_read, "{matches:?} {none_matches:?}");
+        }
+    }
+
+    #[test]
+    fn what_may_pass_by_itself_is_told_from_what_will_not() {
+        for (words, code) in [
+            ("ERR unknown option", 400),
+            ("LEVEL 4 copies", 400),
+            ("ERR max number of clients reached", 503),
+            ("TRYAGAIN", 503),
+            ("CLUSTERDOWN", 503),
+            ("WRONGPASS", 401),
+        ] {
+            assert_eq!(refused(words).status().as_u16(), code, "{words}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! `/v1/status`: the cluster as this node sees it, and how this node itself fares. The command line and the status page
+//! read it; both show its sentences as they stand.
+//!
+//! Of the others it knows whether they can be reached; what they hold and how busy they are stands in their own reports,
+//! under `node` of their entry. Times are in microseconds, sizes in bytes.
+
+use super::history::log_line;
+use super::{Status, process_stats};
+use crate::join_request::Applicant;
+use crate::observe::health::{Copies, Health};
+use crate::observe::load::{Served, together};
+use crate::observe::log_tail::log_tail;
+use crate::observe::metrics::NodeState;
+use crate::view::ClusterView;
+use serde_json::{Map, Value, json};
+use std::time::{Duration, Instant};
+
+/// The load is told of so many seconds.
+const LOAD_SECONDS: usize = 10;
+
+pub(super) fn report(status: &Status) -> Value {
+    let (cluster, health) = (status.cluster(), status.metrics.health());
+    let (verdict, summary) = status.metrics.summary(cluster.own_name(), &health);
+    let partitions = health.partitions;
+    let keyspaces = cluster.founding().keyspaces().iter().map(|keyspace| {
+        let (prefix, mode) = (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
+        json!({ "prefix": prefix, "mode": mode, "n": keyspace.n, "r": keyspace.r, "w": keyspace.w })
+    });
+    json!({
+        "schema": "quorate.status/1",
+        "cluster": cluster.name(),
+        "epoch": cluster.epoch(),
+        "verdict": verdict.label(),
+        "summary": summary,
+        "seen_by": cluster.own_name(),
+        "partitions": {
+            "all": partitions.ok + partitions.quorum + partitions.lost,
+            "ok": partitions.ok, "quorum": partitions.quorum, "lost": partitions.lost,
+            "failures_tolerated": partitions.failures_tolerated, "weakest": partitions.weakest,
+        },
+        "keyspaces": keyspaces.collect::<Vec<_>>(),
+        "members": members(status, &cluster, &health),
+        "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
+        "log": log_tail().lines().iter().map(log_line).collect::<Vec<_>>(),
+    })
+}
+
+fn newcomer(card: &Applicant) -> Value {
+    json!({ "name": card.name, "peer": card.peer, "client": card.client, "admin": card.admin })
+}
+
+/// `/v1/members`: as `quorate cluster members` has them, without what each node says of itself.
+pub(super) fn membership(status: &Status) -> Value {
+    let (cluster, health) = (status.cluster(), status.metrics.health());
+    let mut members = members(status, &cluster, &health);
+    members.iter_mut().filter_map(Value::as_object_mut).for_each(|member| drop(member.remove("node")));
+    json!({
+        "schema": "quorate.members/1",
+        "epoch": cluster.epoch(),
+        "seen_by": cluster.own_name(),
+        "leader": status.metrics.copies().leader,
+        "members": members,
+        "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
+    })
+}
+
+/// `/v1/ring`: who keeps which partition. It changes with the epoch only.
+pub(super) fn ring(status: &Status) -> Value {
+    let cluster = status.cluster();
+    json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.homes() })
+}
+
+fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {
+    let now = Instant::now();
+    let homes = cluster.homes();
+    let entries = cluster.members().iter().enumerate().map(|(at, member)| {
+        let partitions = homes.iter().filter(|homes| homes.contains(&member.name.as_str())).count();
+        let mut entry = json!({
+            "id": member.id.0, "name": member.name, "peer": member.peer,
+            "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
+            "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
+            "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
+        });
+        let known = if at == cluster.me() {
+            json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
+        } else {
+            // Nothing is known of the others before the node runs.
+            let other = health.members.iter().find(|other| other.name == member.name);
+            let since = other.and_then(|other| other.since);
+            let way = other.map(|other| other.way).unwrap_or_default();
+            json!({
+                "state": way.state.label(),
+                "for_us": since.map(|since| micros(now.saturating_duration_since(since))),
+                "round_trip_us": way.round_trip.map(|time| time.as_micros()),
+                "queued_bytes": way.queued_bytes,
+                "node": null,
+            })
+        };
+        if let (Value::Object(entry), Value::Object(known)) = (&mut entry, known) {
+            entry.extend(known);
+        }
+        entry
+    });
+    entries.collect()
+}
+
+/// This node alone.
+fn node(status: &Status, health: &Health) -> Value {
+    let metrics = &status.metrics;
+    process_stats::measure(metrics);
+    let mut troubles: Vec<String> =
+        health.disk.iter().map(|found| format!("{}: {found}", found.kind.label())).collect();
+    troubles.extend(health.clock.iter().map(|why| format!("clock: {why}; new writes in lww keyspaces are refused")));
+    let why_blank = metrics.why_blank().filter(|_| metrics.node_state() == NodeState::Blank);
+    troubles.extend(why_blank.map(|why| format!("it stays out: {why}")));
+    if !status.is_alive(Instant::now()) {
+        troubles.push("it stands still: nothing has moved for 5 s".to_owned());
+    }
+    let seconds = metrics.load.seconds();
+    let newest = &seconds[seconds.len().saturating_sub(LOAD_SECONDS)..];
+    let sum = together(newest);
+    let served = |Served { count, p50_micros, p99_micros }| json!({ "count": count, "p50_us": p50_micros, "p99_us": p99_micros });
+    let minute = |figure: &dyn Fn(&crate::observe::load::Busy) -> u64| seconds.iter().map(figure).collect::<Vec<_>>();
+    let space = metrics.space();
+    let Copies { kept_for, equal, leader } = metrics.copies();
+    let kept_for: Map<String, Value> = kept_for.into_iter().map(|(member, count)| (member, count.into())).collect();
+    let equal = equal.into_iter().map(|(member, at)| (member, micros(at.elapsed()).into()));
+    json!({
+        "state": metrics.node_state().label(),
+        "version": env!("CARGO_PKG_VERSION"),
+        "commit": option_env!("QUORATE_COMMIT"),
+        "uptime_us": micros(status.started.elapsed()),
+        "troubles": troubles,
+        "refused": health.is_refused,
+        "bootstrapping": !health.awaited.is_empty(),
+        "settings": metrics.shared_settings.get(),
+        "keys": metrics.keys.get(),
+        "data_bytes": metrics.tree_bytes.get() + metrics.wal_kept_bytes.get(),
+        "disk_free_bytes": space.free_bytes,
+        "disk_total_bytes": space.total_bytes,
+        "memory_bytes": metrics.process_memory_bytes.get(),
+        "kept_for": kept_for,
+        // By what this node has read: whoever acts on it must not be told of a second ago.
+        "refilling": status.cluster().refilling(),
+        "leader": leader,
+        "equal_us": equal.collect::<Map<String, Value>>(),
+        "repair_bytes": metrics.repair_bytes(),
+        "repair_keys": metrics.repair_keys.get(),
+        "clients": metrics.clients_connected(),
+        "in_flight": metrics.in_flight.get(),
+        "load": {
+            "seconds": newest.len(),
+            "reads": served(sum.reads()),
+            "writes": served(sum.writes()),
+            "failed": sum.failed,
+        },
+        "minute": {
+            "reads": minute(&|second| second.reads().count),
+            "writes": minute(&|second| second.writes().count),
+            "failed": minute(&|second| second.failed),
+            "reads_p99_us": minute(&|second| second.reads().p99_micros),
+            "writes_p99_us": minute(&|second| second.writes().p99_micros),
+        },
+    })
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_micros() as u64
+}

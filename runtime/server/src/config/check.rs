@@ -1,0 +1,472 @@
+//! From values to what a node runs on. Every rule that ties keys together stands here, and each says which key to change.
+
+use super::addresses::{self, is_loopback, split_address};
+use super::keys::Sections;
+use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems};
+use crate::join_request::Applicant;
+use crate::resp::token::Tokens;
+use crate::resp::{Endpoint, SessionLimits};
+use crate::secret::Secret;
+use crate::view::{Cluster, ClusterView, MemberView};
+use bytes::Bytes;
+use quorate_core::config::{Config as NodeConfig, ConfigError, Founding, Member};
+use quorate_core::id::{ClusterId, Key, NodeId};
+use quorate_core::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
+use quorate_core::wal;
+use quorate_storage::{DiskOptions, LsmOptions};
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+
+/// What a node runs on: checked values, and what follows from them.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// This node's number.
+    pub me: NodeId,
+    /// This node's name.
+    pub name: String,
+    /// The founding record that the configuration describes.
+    pub founding: Founding,
+    /// Whether it names keyspaces. If not, a data directory keeps those that it was founded with.
+    pub names_keyspaces: bool,
+    /// Patience and limits of the core.
+    pub node: NodeConfig,
+    /// All members: what clients are told of them, and where their peers reach them.
+    pub members: Vec<MemberView>,
+    /// What this node says of itself where it has to ask to be let in.
+    pub applicant: Applicant,
+    /// Whom it asks who the members are, if its configuration does not say.
+    pub seeds: Vec<String>,
+    /// How records are kept.
+    pub engine: EngineSettings,
+    /// Limits of each client connection.
+    pub session: SessionLimits,
+    /// What clients must know.
+    pub password: Option<Secret>,
+    /// What members share.
+    pub secret: Option<Secret>,
+    /// What whoever asks for more than health and metrics from another machine must know.
+    pub admin_token: Option<Secret>,
+    /// What an operator should know, though it is no error.
+    pub warnings: Vec<String>,
+    /// Every value that stands once, in its range.
+    pub sections: Sections,
+}
+
+/// How data is kept.
+#[derive(Clone, Debug)]
+pub enum EngineSettings {
+    /// A log and a tree.
+    Lsm(DiskOptions),
+    /// Nothing is durable.
+    Memory,
+}
+
+impl Config {
+    /// Checks that all values fit each other, and reads the secrets.
+    ///
+    /// # Errors
+    /// [`Problems`]: every rule that is broken, with the key to change.
+    pub fn check(&self) -> Result<Settings, Problems> {
+        let mut problems = Vec::new();
+        let settings = self.settings(&mut problems);
+        match settings {
+            Some(settings) if problems.is_empty() => Ok(settings),
+            Some(_) | None => Err(Problems(problems)),
+        }
+    }
+
+    /// `None` when the problems found so far leave nothing to build on.
+    fn settings(&self, problems: &mut Vec<String>) -> Option<Settings> {
+        let sections = &self.sections;
+        sections.check(problems);
+        let members = self.all_members();
+        addresses::check_members(&self.members, problems);
+        addresses::check_listeners(sections, problems);
+        check_names(sections, problems);
+        self.check_seeds(problems);
+        let me = self.me(&members).map_err(|problem| problems.push(problem)).ok();
+        let founding = self.founding(&members).map_err(|found| problems.extend(found)).ok();
+        let auth = &sections.auth;
+        let mut secret = |key, path| read_secret(key, path).map_err(|problem| problems.push(problem)).ok();
+        let password = secret("auth.password_file", &auth.password_file);
+        let admin_token = secret("auth.admin_token_file", &auth.admin_token_file);
+        let secret = secret("cluster.secret_file", &sections.cluster.secret_file);
+        let mut warnings = self.doubts.clone();
+        warnings.extend(self.check_exposure(matches!(password, Some(None)), problems));
+        if !problems.is_empty() {
+            return None;
+        }
+        let (me, founding, password, admin_token, secret) = (me?, founding?, password?, admin_token?, secret?);
+        if !self.members.is_empty() {
+            warnings.extend(addresses::check_announced(me, sections));
+        }
+        Some(Settings {
+            me: NodeId(me.id),
+            name: me.name.clone(),
+            founding,
+            names_keyspaces: !self.keyspaces.is_empty(),
+            node: self.node_config().map_err(|problem| problems.push(problem)).ok()?,
+            members: members.iter().map(member_view).collect(),
+            applicant: self.applicant(me),
+            seeds: self.seeds(),
+            engine: self.engine(),
+            session: SessionLimits {
+                batch_max: sections.limits.max_batch,
+                in_flight_max: sections.limits.max_inflight,
+                idle: sections.timeouts.idle_client.0,
+                all_bytes_max: sections.limits.client_buffers.bytes(),
+                ..SessionLimits::default()
+            },
+            password,
+            secret,
+            admin_token,
+            warnings,
+            sections: sections.clone(),
+        })
+    }
+
+    /// The members of the file, or this node alone.
+    fn all_members(&self) -> Vec<MemberEntry> {
+        if !self.members.is_empty() {
+            return self.members.clone();
+        }
+        let id = &self.sections.node.id;
+        let name = if id.is_empty() { "n1".to_owned() } else { id.clone() };
+        let listen = &self.sections.listen;
+        let (peer, client) = (listen.peer.clone(), listen.client.clone());
+        vec![MemberEntry { id: 1, name, peer, client, ..MemberEntry::default() }]
+    }
+
+    /// Addresses of members that know the others.
+    fn seeds(&self) -> Vec<String> {
+        let seeds = self.sections.cluster.seeds.split(',').map(str::trim).filter(|seed| !seed.is_empty());
+        seeds.map(str::to_owned).collect()
+    }
+
+    /// What ties `cluster.seeds` to other keys.
+    fn check_seeds(&self, problems: &mut Vec<String>) {
+        let seeds = self.seeds();
+        let wrong =
+            seeds.iter().filter(|seed| split_address(seed).is_none_or(|(host, port)| host.is_empty() || port == 0));
+        problems.extend(wrong.map(|seed| format!("cluster.seeds has {seed:?}; it takes host:port of other members")));
+        if seeds.is_empty() {
+            return;
+        }
+        if self.members.is_empty() {
+            // Others are told to reach this node where it listens.
+            addresses::check_members(&self.all_members(), problems);
+        }
+        for (is_wrong, words) in [
+            (!self.members.is_empty(), "the file names the members in [[member]]: leave one of the two out"),
+            (self.sections.cluster.bootstrap, "cluster.bootstrap founds a new one: leave one of the two out"),
+            (self.sections.node.id.is_empty(), "node.id is missing: say what this node is to be called"),
+        ] {
+            if is_wrong {
+                problems.push(format!("cluster.seeds joins a cluster that is there, and {words}"));
+            }
+        }
+    }
+
+    fn applicant(&self, me: &MemberEntry) -> Applicant {
+        let Sections { node, listen, admin, .. } = &self.sections;
+        let or = |own: &str, other: &str| if own.is_empty() { other.to_owned() } else { own.to_owned() };
+        Applicant {
+            name: me.name.clone(),
+            peer: me.peer.clone(),
+            client: me.client.clone(),
+            admin: or(&me.admin, if admin.enabled { &listen.admin } else { "" }),
+            region: or(&me.region, &node.region),
+            zone: or(&me.zone, &node.zone),
+            rack: or(&me.rack, &node.rack),
+        }
+    }
+
+    fn me<'a>(&self, members: &'a [MemberEntry]) -> Result<&'a MemberEntry, String> {
+        let id = &self.sections.node.id;
+        if let ([only], "") = (members, id.as_str()) {
+            return Ok(only);
+        }
+        let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+        let names = names.join(", ");
+        if id.is_empty() {
+            return Err(format!("node.id is missing; say which member this is: one of {names}"));
+        }
+        let found = members.iter().find(|member| member.name == *id || member.id.to_string() == *id);
+        found.ok_or_else(|| format!("node.id is {id:?}, which is no member; there are {names}"))
+    }
+
+    fn founding(&self, members: &[MemberEntry]) -> Result<Founding, Vec<String>> {
+        let cluster = &self.sections.cluster;
+        let mut rf = cluster.rf;
+        if *self.origin("cluster", "rf") == Origin::Default {
+            rf = u8::try_from(members.len()).unwrap_or(u8::MAX).min(rf);
+        }
+        let mut problems = Vec::new();
+        if rf == 0 || usize::from(rf) > members.len() || rf > Founding::RF_LIMIT {
+            let count = members.len();
+            problems
+                .push(format!("cluster.rf is {rf}; it lies between 1 and the number of members, {count}, at most 15"));
+        }
+        if !cluster.partitions.is_power_of_two() || !(16..=16_384).contains(&cluster.partitions) {
+            let partitions = cluster.partitions;
+            problems.push(format!("cluster.partitions is {partitions}; it is a power of two from 16 to 16384"));
+        }
+        let defaults = KeyspaceEntry::defaults();
+        let entries = if self.keyspaces.is_empty() { &defaults[..] } else { &self.keyspaces };
+        let keyspaces = entries
+            .iter()
+            .map(|entry| keyspace(entry, rf, members))
+            .filter_map(|keyspace| keyspace.map_err(|problem| problems.push(problem)).ok());
+        let keyspaces: Vec<_> = keyspaces.collect();
+        if self.sections.limits.hints.0 == 0 && keyspaces.iter().any(|keyspace| keyspace.sloppy) {
+            let text = "sloppy = true has members stand in for others, and limits.hints is 0: they would have no room for that";
+            problems.push(text.to_owned());
+        }
+        if !problems.is_empty() {
+            return Err(problems);
+        }
+        let number = ClusterId(xxhash_rust::xxh3::xxh3_64(cluster.name.as_bytes()));
+        let domain = |member: &MemberEntry| {
+            let or_own = |text: &str, own: String| if text.is_empty() { own } else { text.to_owned() };
+            // A member that names no rack is one of its own.
+            let rack = or_own(&member.rack, format!("rack of {}", member.name));
+            let region = or_own(&member.region, Member::REGION.to_owned());
+            Member { region, ..Member::new(NodeId(member.id), or_own(&member.zone, "default".to_owned()), rack) }
+        };
+        Founding::checked(number, members.iter().map(domain).collect(), cluster.partitions, rf, keyspaces)
+            .map_err(|error| founding_problem(&error).into_iter().collect())
+    }
+
+    fn node_config(&self) -> Result<NodeConfig, String> {
+        let timeouts = &self.sections.timeouts;
+        let config = NodeConfig {
+            request_timeout: timeouts.request.0,
+            resend_interval: timeouts.replica.0,
+            clock_drift_max: timeouts.clock_drift_max.0,
+            value_bytes_max: self.sections.storage.max_value.bytes(),
+            waiting_bytes_max: self.sections.limits.waiting.bytes(),
+            hint_bytes_max: self.sections.limits.hints.bytes(),
+            hint_age_max: self.sections.limits.hints_age.0,
+            refill_share: self.sections.limits.refill.0,
+            repair_interval: timeouts.repair.0,
+            election_timeout: timeouts.election.0,
+            voters_max: self.sections.cluster.voters,
+            lease: timeouts.lease.0,
+            probe_interval: timeouts.probe.0,
+            ..NodeConfig::default()
+        };
+        config.checked().map_err(|error| error.to_string())
+    }
+
+    fn engine(&self) -> EngineSettings {
+        let storage = &self.sections.storage;
+        if storage.engine == "memory" {
+            return EngineSettings::Memory;
+        }
+        EngineSettings::Lsm(DiskOptions {
+            log: wal::Options::default(),
+            tree: LsmOptions {
+                record_cache_bytes: storage.record_cache.0,
+                block_cache_bytes: storage.block_cache.0,
+                bloom_bits: storage.bloom_bits,
+                compress: storage.compression == "lz4",
+            },
+            memtable_bytes: storage.memtable.0,
+            log_bytes_max: storage.log_bytes_max.0,
+            full_percent: storage.disk_full_stop.0,
+        })
+    }
+
+    /// What other machines could do; returns what is only worth a warning.
+    fn check_exposure(&self, is_open: bool, problems: &mut Vec<String>) -> Vec<String> {
+        let listen = &self.sections.listen;
+        let mut warnings = Vec::new();
+        let addresses =
+            [("listen.client", &listen.client), ("listen.peer", &listen.peer), ("listen.admin", &listen.admin)];
+        for (key, address) in addresses {
+            let Some((host, _)) = split_address(address) else {
+                problems.push(format!("{key} is {address:?}; it takes host:port, such as 127.0.0.1:6379"));
+                continue;
+            };
+            if is_loopback(&host) {
+                continue;
+            }
+            match key {
+                "listen.client" if is_open => problems.push(format!(
+                    "listen.client is {address:?}, so other machines could read and write everything; set \
+                     auth.password_file, or listen on 127.0.0.1"
+                )),
+                "listen.client" => {}
+                "listen.peer" => warnings.push(format!(
+                    "listen.peer is {address:?}: members are not authenticated, so keep it within a network you trust"
+                )),
+                _ if !self.sections.admin.enabled => {}
+                _ => warnings.push(format!("listen.admin is {address:?}: anybody there can read health and metrics")),
+            }
+        }
+        warnings
+    }
+}
+
+impl Settings {
+    /// Where everything durable lies.
+    pub fn data_dir(&self) -> &Path {
+        Path::new(&self.sections.node.data_dir)
+    }
+
+    /// The cluster as clients are told of it.
+    pub fn view(&self) -> ClusterView {
+        let Self { me, founding, members, sections, .. } = self;
+        ClusterView::new(sections.cluster.name.clone(), *me, founding.clone(), members.clone())
+    }
+
+    /// What the sessions of this node share.
+    pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
+        let announce_cluster = self.sections.redis.announce == "cluster";
+        Endpoint {
+            cluster,
+            limits: Cell::new(self.session),
+            occupied: Cell::new(0),
+            last_client: Cell::new(None),
+            refuses_siblings: self.sections.redis.siblings == "error",
+            buries_siblings: self.sections.redis.siblings == "lww",
+            room: Cell::new(0),
+            wants_comparison: Cell::new(false),
+            proposes: RefCell::new(None),
+            password: self.password.clone(),
+            tokens: Tokens::of(&self.sections.cluster.name, self.secret.as_ref()),
+            announce_cluster,
+        }
+    }
+}
+
+fn member_view(member: &MemberEntry) -> MemberView {
+    let (host, port) = split_address(&member.client).unwrap_or_default();
+    let (_, peer_port) = split_address(&member.peer).unwrap_or_default();
+    let (name, peer, admin) = (member.name.clone(), member.peer.clone(), member.admin.clone());
+    MemberView { id: NodeId(member.id), name, host, port, peer, peer_port, admin }
+}
+
+fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Keyspace, String> {
+    let KeyspaceEntry { prefix, mode, .. } = entry;
+    let place = format!("[[keyspace]] {prefix:?}");
+    let names = || Mode::ALL.iter().map(|mode| mode.rules().name).collect::<Vec<_>>().join(", ");
+    let mode = Mode::from_name(mode).ok_or_else(|| format!("{place}: mode is {mode:?}; it takes {}", names()))?;
+    let Rules { name, levels, .. } = mode.rules();
+    let of_regions = entry.regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
+    let n = entry.n.unwrap_or(if of_regions > 0 { of_regions } else { rf });
+    if n == 0 || n > rf {
+        return Err(format!("{place}: n is {n}; it lies between 1 and cluster.rf, {rf}"));
+    }
+    if !entry.regions.is_empty() && of_regions != n {
+        return Err(format!("{place}: regions have {of_regions} copies in all, and n is {n}; leave n out"));
+    }
+    for (region, &copies) in &entry.regions {
+        let named = |member: &&MemberEntry| match member.region.as_str() {
+            "" => region == Member::REGION,
+            of_member => region == of_member,
+        };
+        let there = members.iter().filter(named).count();
+        if copies == 0 || usize::from(copies) > there {
+            return Err(format!("{place}: {copies} copies in region {region:?}, which has {there} members"));
+        }
+    }
+    let level = match entry.level.as_deref() {
+        None => None,
+        Some(_) if levels == Levels::Majority => {
+            return Err(format!("{place}: a {name} always waits for a majority of all its homes; leave level out"));
+        }
+        Some(level) => Some(Regional::ALL.into_iter().find(|regional| regional.name() == level).ok_or_else(|| {
+            let known = Regional::ALL.map(Regional::name).join(", ");
+            format!("{place}: level is {level:?}; it takes {known}, and r and w numbers of homes")
+        })?),
+    };
+    if level.is_some() && (entry.r.is_some() || entry.w.is_some()) {
+        return Err(format!("{place}: level stands in place of r and w; leave these out"));
+    }
+    let majority = n / 2 + 1;
+    for (key, value) in [("r", entry.r), ("w", entry.w)] {
+        let Some(value) = value else { continue };
+        if levels == Levels::Majority && value != majority {
+            return Err(format!("{place}: a {name} always waits for a majority, {majority} of {n}; leave {key} out"));
+        }
+        if value == 0 || value > n {
+            return Err(format!("{place}: {key} is {value}; it lies between 1 and n, {n}"));
+        }
+    }
+    if prefix.len() >= Key::BYTES_MAX {
+        return Err(format!("[[keyspace]]: a prefix has {} bytes; no key is so long", prefix.len()));
+    }
+    let prefix = Bytes::copy_from_slice(prefix.as_bytes());
+    let sloppy = entry.sloppy.unwrap_or_default();
+    if sloppy && levels == Levels::Majority {
+        return Err(format!("{place}: nobody may stand in for homes of a {name}; leave sloppy out"));
+    }
+    let counts = [n, entry.r.unwrap_or(majority), entry.w.unwrap_or(majority)];
+    Ok(Keyspace { sloppy, regions: entry.regions.clone(), level, ..Keyspace::new(prefix, mode, counts) })
+}
+
+/// What the core still found, in the words of the file; `None` when it has been said already.
+fn founding_problem(error: &ConfigError) -> Option<String> {
+    match error {
+        ConfigError::Repeated { field: "keyspace prefix" } => {
+            Some("two [[keyspace]] have the same prefix; a key belongs to one".to_owned())
+        }
+        ConfigError::Repeated { field: "member id" } => None,
+        ConfigError::Repeated { .. } | ConfigError::OutOfRange { .. } => Some(error.to_string()),
+    }
+}
+
+/// Names and paths that look right and are not.
+fn check_names(sections: &Sections, problems: &mut Vec<String>) {
+    let name = &sections.cluster.name;
+    // Release 303aaef accepted any name, and an existing cluster cannot change it: its id is a hash of the name.
+    let is_new = !Path::new(&sections.node.data_dir).join("log").is_dir();
+    if is_new && (name.len() > NAME_BYTES_MAX || name.trim() != name || name.chars().any(char::is_control)) {
+        problems.push(format!(
+            "cluster.name is {name:?}; it takes at most {NAME_BYTES_MAX} bytes, no control characters, no space at its ends"
+        ));
+    }
+    let (data_dir, auth) = (&sections.node.data_dir, &sections.auth);
+    for (key, path) in [
+        ("node.data_dir", data_dir),
+        ("auth.password_file", &auth.password_file),
+        ("auth.admin_token_file", &auth.admin_token_file),
+        ("cluster.secret_file", &sections.cluster.secret_file),
+        ("record.node", &sections.record.node),
+    ] {
+        if path.starts_with('~') {
+            problems.push(format!("{key} is {path:?}; only a shell knows what ~ means: write the whole path"));
+        }
+    }
+    if Path::new(data_dir).exists() && !Path::new(data_dir).is_dir() {
+        problems.push(format!("node.data_dir is {data_dir:?}, which is no directory"));
+    }
+}
+
+/// The longest name of a cluster.
+const NAME_BYTES_MAX: usize = 64;
+
+/// What the file of that key holds; nothing where none is named.
+fn read_secret(key: &str, path: &str) -> Result<Option<Secret>, String> {
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let failed = |error: std::io::Error| format!("{key} {path} cannot be read: {error}");
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        let mode = std::fs::metadata(path).map_err(failed)?.permissions().mode();
+        if mode & 0o007 != 0 {
+            return Err(format!("{key} {path} is open to every user of this machine; chmod 600 it"));
+        }
+    }
+    let text = std::fs::read(path).map_err(failed)?;
+    let secret = text.strip_suffix(b"\n").unwrap_or(&text);
+    let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
+    if secret.is_empty() {
+        return Err(format!("{key} {path} is empty; write the secret into it"));
+    }
+    Ok(Some(Secret::new(secret)))
+}

@@ -1,0 +1,189 @@
+//! What other homes are asked for clients of this node, and how long each takes to answer.
+//!
+//! The node keeps no times of its homes, but its questions go out here and the answers come in, and both name their round. What
+//! has not been answered when the coordinator goes on to its next phase, or to its next request in the same slot, counts as
+//! late. Slots are taken again soon, so the table is no longer than the most requests that were ever under way at once.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use quorate_core::id::NodeId;
+use quorate_core::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
+use quorate_core::time::Instant;
+
+use crate::observe::metrics::{HomeFigures, HomeOp, HomeResult};
+use crate::view::Cluster;
+
+/// One phase of a request.
+#[derive(Debug)]
+struct Question {
+    round: Round,
+    op: HomeOp,
+    since: Instant,
+    /// Who has not answered.
+    open: Vec<NodeId>,
+}
+
+/// See the module's page.
+#[derive(Debug, Default)]
+pub(super) struct Questions {
+    /// By the slots of their requests.
+    asked: Vec<Option<Question>>,
+    figures: BTreeMap<NodeId, HomeFigures>,
+}
+
+impl Questions {
+    /// A message leaves.
+    pub(super) fn on_send(&mut self, to: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
+        let Body::Replica(request) = body else { return };
+        let (op, by_way) = match request {
+            ReplicaRequest::Query { .. } => (HomeOp::Query, &[][..]),
+            ReplicaRequest::Store { route: Route::Direct, .. } => (HomeOp::Store, &[][..]),
+            ReplicaRequest::Store { route: Route::HandOn(homes), .. } => (HomeOp::Store, &homes[..]),
+            // Its coordinator waits for the answer.
+            ReplicaRequest::Store { route: Route::HandedOn { .. }, .. } => return,
+        };
+        let round = request.round();
+        if round.phase == 0 {
+            // Nobody does.
+            return;
+        }
+        let slot = round.request.slot as usize;
+        if self.asked.len() <= slot {
+            self.asked.resize_with(slot + 1, || None);
+        }
+        let question = self.asked[slot].get_or_insert_with(|| Question { round, op, since: now, open: Vec::new() });
+        if question.round != round {
+            for home in question.open.drain(..) {
+                if let Some(figures) = figures(&mut self.figures, home, cluster) {
+                    figures.ended(question.op, HomeResult::Late);
+                }
+            }
+            (question.round, question.op, question.since) = (round, op, now);
+        }
+        for &home in std::iter::once(&to).chain(by_way) {
+            // Who is asked once more was asked when he was asked first.
+            if !question.open.contains(&home) {
+                question.open.push(home);
+            }
+        }
+    }
+
+    /// A message has arrived.
+    pub(super) fn on_message(&mut self, from: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
+        let Body::ReplicaReply(reply) = body else { return };
+        let round = reply.round();
+        let question = self.asked.get_mut(round.request.slot as usize).and_then(Option::as_mut);
+        let Some(question) = question.filter(|question| question.round == round) else { return };
+        let Some(at) = question.open.iter().position(|&home| home == from) else { return };
+        question.open.swap_remove(at);
+        let Some(figures) = figures(&mut self.figures, from, cluster) else { return };
+        figures.seconds.observe(now.since(question.since).as_micros() as f64 / 1e6);
+        figures.ended(
+            question.op,
+            match reply {
+                ReplicaReply::Found { .. } | ReplicaReply::Stored { .. } => HomeResult::Ok,
+                ReplicaReply::Refused { .. } => HomeResult::Refused,
+            },
+        );
+    }
+
+    /// Members came or went: whoever comes back under a name is counted anew.
+    pub(super) fn on_members(&mut self) {
+        self.figures.clear();
+    }
+}
+
+/// The figures of a home, unless it is no member any more.
+fn figures<'f>(
+    known: &'f mut BTreeMap<NodeId, HomeFigures>,
+    home: NodeId,
+    cluster: &Cluster,
+) -> Option<&'f HomeFigures> {
+    match known.entry(home) {
+        Entry::Occupied(known) => Some(known.into_mut()),
+        Entry::Vacant(place) => {
+            let name = cluster.view().member(home)?.name.clone();
+            Some(place.insert(cluster.metrics.home(&name)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observe::metrics::Metrics;
+    use crate::view::{ClusterView, MemberView};
+    use bytes::Bytes;
+    use quorate_core::config::{Founding, Member};
+    use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
+    use quorate_core::keyspace::{Keyspace, Mode};
+    use quorate_core::message::{Found, ReplicaRefusal, Wanted};
+    use quorate_core::time::Duration;
+    use quorate_core::version::Summary;
+    use std::sync::Arc;
+
+    fn cluster() -> Cluster {
+        let ids = [1, 2, 3].map(NodeId);
+        let members = ids.map(|id| Member::new(id, "z", format!("r{id}"))).to_vec();
+        let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
+        let founding = Founding::checked(ClusterId(1), members, 16, 3, vec![keyspace]).unwrap();
+        let view = |id: NodeId| MemberView {
+            id,
+            name: id.to_string(),
+            host: "127.0.0.1".to_owned(),
+            port: 7000,
+            peer: String::new(),
+            peer_port: 8000,
+            admin: String::new(),
+        };
+        let view = ClusterView::new("test".to_owned(), NodeId(1), founding, ids.map(view).to_vec());
+        Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
+    }
+
+    fn round(counter: u64, phase: u32) -> Round {
+        let request = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter, slot: 3 };
+        Round { request, phase, epoch: Epoch(1) }
+    }
+
+    #[test]
+    fn each_home_is_counted_by_how_its_answer_came() {
+        let (cluster, mut questions) = (cluster(), Questions::default());
+        let at = |millis| Instant::ZERO + Duration::from_millis(millis);
+        let ask = |questions: &mut Questions, home: u32, round: Round, millis: u64| {
+            let (key, within) = (Key::new("k".into()).unwrap(), Duration::ZERO);
+            let query = ReplicaRequest::Query { round, within, key, wanted: Wanted::Record, of_hints: false };
+            questions.on_send(NodeId(home), &Body::Replica(query), at(millis), &cluster);
+        };
+        let hear = |questions: &mut Questions, home: u32, reply: ReplicaReply, millis: u64| {
+            questions.on_message(NodeId(home), &Body::ReplicaReply(reply), at(millis), &cluster);
+        };
+        let found = |round| ReplicaReply::Found { round, found: Found::Summary(Summary::ABSENT) };
+        ask(&mut questions, 2, round(1, 1), 0);
+        ask(&mut questions, 3, round(1, 1), 0);
+        hear(&mut questions, 2, found(round(1, 1)), 2);
+        hear(&mut questions, 2, found(round(1, 1)), 3);
+        // Asked once more, it is still one question, and as old as it is.
+        ask(&mut questions, 3, round(1, 1), 250);
+        hear(&mut questions, 3, found(round(1, 1)), 300);
+        ask(&mut questions, 2, round(1, 2), 300);
+        ask(&mut questions, 3, round(1, 2), 300);
+        let refusal = ReplicaRefusal::DiskFull;
+        hear(&mut questions, 2, ReplicaReply::Refused { round: round(1, 2), refusal }, 301);
+        ask(&mut questions, 2, round(2, 1), 400);
+        hear(&mut questions, 3, found(round(1, 2)), 401);
+        let text = cluster.metrics.encode();
+        for (series, count) in [
+            (r#"quorate_replica_requests_total{peer="n2",op="query",result="ok"}"#, "1"),
+            (r#"quorate_replica_requests_total{peer="n2",op="query",result="refused"}"#, "1"),
+            (r#"quorate_replica_requests_total{peer="n3",op="query",result="ok"}"#, "1"),
+            (r#"quorate_replica_requests_total{peer="n3",op="query",result="late"}"#, "1"),
+            (r#"quorate_replica_requests_total{peer="n3",op="store",result="late"}"#, "0"),
+            (r#"quorate_replica_duration_seconds_bucket{le="0.25",peer="n3"}"#, "0"),
+            (r#"quorate_replica_duration_seconds_bucket{le="1.0",peer="n3"}"#, "1"),
+            (r#"quorate_replica_duration_seconds_count{peer="n2"}"#, "2"),
+        ] {
+            assert!(text.contains(&format!("{series} {count}\n")), "{series} {count}\n{text}");
+        }
+    }
+}

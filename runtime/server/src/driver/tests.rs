@@ -1,0 +1,149 @@
+//! What a node says and knows, as its log and its metrics tell it.
+
+use std::sync::Arc;
+
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
+use quorate_core::config::{Founding, Member};
+use quorate_core::effect::{CoordinatorNotice, HintNotice, MembershipNotice, RepairNotice};
+use quorate_core::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
+use quorate_core::keyspace::{Keyspace, Mode};
+use tracing_subscriber::layer::SubscriberExt;
+
+use super::*;
+use crate::observe::log_tail::LogTail;
+use crate::observe::metrics::Metrics;
+
+fn founding() -> Founding {
+    let members = (1..=4).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
+    Founding::checked(ClusterId(1), members, 16, 3, vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2])]).unwrap()
+}
+
+fn cluster() -> Cluster {
+    let member = |(id, name)| MemberView::from_address(NodeId(id), &format!("{name} h:1 h:2")).unwrap();
+    let members = [(1, "ash"), (2, "birch"), (3, "cedar"), (4, "fir")].map(member).to_vec();
+    let view = ClusterView::new("test".to_owned(), NodeId(1), founding(), members);
+    Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
+}
+
+/// What is logged meanwhile: each event with its text.
+fn logged(work: impl FnOnce()) -> Vec<String> {
+    let tail: &'static LogTail = Box::leak(Box::default());
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(tail), work);
+    tail.lines().into_iter().map(|line| format!("{}: {}", line.event, line.text)).collect()
+}
+
+/// The names of the events that these notices are logged as.
+fn events_of(notices: impl IntoIterator<Item = Notice>, cluster: &Cluster) -> Vec<String> {
+    let (mut told, now) =
+        (Told::default(), Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(1_700_000_000_000_000) });
+    let lines = logged(|| notices.into_iter().for_each(|notice| told.notice(notice, now, cluster)));
+    lines.iter().map(|line| line.split_once(':').unwrap().0.to_owned()).collect()
+}
+
+fn assert_served(cluster: &Cluster, lines: &[&str]) {
+    let page = cluster.metrics.encode();
+    for line in lines {
+        assert!(page.lines().any(|served| served == *line), "{line}\n{page}");
+    }
+}
+
+#[test]
+fn a_repair_starts_with_its_first_difference_and_is_done_when_the_copies_are_equal() {
+    let (cluster, with) = (cluster(), NodeId(2));
+    let (equal, differed) = (RepairNotice::Equal { with }, RepairNotice::Differed { with, keys: 3 });
+    let notices = [equal, differed, differed, equal, equal].map(Notice::from);
+    assert_eq!(events_of(notices, &cluster), ["repair.start", "repair.diff", "repair.diff", "repair.done"]);
+    events_of([CoordinatorNotice::RepairedInBackground.into()], &cluster);
+    let lines = [
+        r#"quorate_merkle_exchanges_total{result="equal"} 3"#,
+        r#"quorate_merkle_exchanges_total{result="diff"} 2"#,
+        "quorate_merkle_keys_repaired_total 6",
+        "quorate_repair_last_completed_timestamp_seconds 1700000000",
+        "quorate_read_repairs_total 1",
+    ];
+    assert_served(&cluster, &lines);
+}
+
+#[test]
+fn hints_that_are_too_old_are_told_from_those_without_room() {
+    let cluster = cluster();
+    let dropped = |(home, is_late)| HintNotice::Everything { home: NodeId(home), is_late }.into();
+    assert_eq!(events_of([(2, true), (2, true), (3, false)].map(dropped), &cluster), ["hint.expired", "hint.refused"]);
+    let lines = [r#"quorate_hints_dropped_total{reason="age"} 2"#, r#"quorate_hints_dropped_total{reason="bytes"} 1"#];
+    assert_served(&cluster, &lines);
+}
+
+#[test]
+fn suspicion_follows_gossip_about_members_and_nobody_else() {
+    use MembershipNotice::{Alive, Down, Suspected};
+    let (cluster, [birch, cedar, stranger]) = (cluster(), [2, 3, 9].map(NodeId));
+    let notices = [
+        Suspected { node: birch },
+        Down { node: birch },
+        Suspected { node: cedar },
+        Alive { node: cedar },
+        Down { node: stranger },
+    ];
+    events_of(notices.map(Notice::from), &cluster);
+    let lines = [
+        r#"quorate_peer_suspicion{peer="birch"} 2"#,
+        r#"quorate_peer_suspicion{peer="cedar"} 0"#,
+        r#"quorate_peer_suspicion{peer="fir"} 0"#,
+        r#"quorate_peer_state_changes_total{to="suspect"} 2"#,
+        r#"quorate_peer_state_changes_total{to="down"} 1"#,
+        r#"quorate_peer_state_changes_total{to="up"} 1"#,
+    ];
+    assert_served(&cluster, &lines);
+}
+
+#[test]
+fn a_leader_that_is_heard_again_is_no_new_one() {
+    let (cluster, mut leadership) = (cluster(), Leadership::default());
+    let seen = [(0, None), (1, Some(2)), (1, Some(2)), (1, None), (1, Some(2)), (2, Some(3))];
+    let lines = logged(|| {
+        for (term, leader) in seen {
+            leadership.observe((Term(term), leader.map(NodeId)), &cluster);
+        }
+    });
+    let said: Vec<String> = lines.iter().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
+    let (elected, lost) = ("leader.elected: birch", "leader.lost: birch");
+    assert_eq!(said, [elected, lost, elected, lost, "leader.elected: cedar"]);
+    assert_served(&cluster, &["quorate_config_leader_changes_total 2"]);
+}
+
+#[test]
+fn steps_of_partitions_are_logged_together_and_members_at_once() {
+    let (cluster, mut state) = (cluster(), ClusterState::founded(founding()));
+    let mut changes = Changes::since(Some(&state));
+    let (group, fir) = (GroupId(0), NodeId(4));
+    let kept: Vec<PartitionId> =
+        (0..16).map(PartitionId).filter(|&partition| state.replicas(group, partition).home(fir).is_some()).collect();
+    let mut decide = |change: Change| {
+        let (rows, error) =
+            state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), &change);
+        assert_eq!(error, None);
+        rows.into_iter().for_each(|row| state.learn(row));
+        changes.observe(&state, &cluster);
+    };
+    let lines = logged(|| {
+        decide(Change::Leave { node: fir, is_lost: false });
+        for (step, pending) in [(Step::WriteBoth { homes: [1, 2, 3].map(NodeId).to_vec() }, 12), (Step::UseNew, 0)] {
+            for &partition in &kept {
+                decide(Change::Partitions(vec![PartitionChange { group, partition, step: step.clone() }]));
+            }
+            assert_eq!(cluster.metrics.moves_pending.get(), pending);
+        }
+        decide(Change::Remove { node: fir });
+    });
+    let expected = [
+        "epoch.change: fir is to leave  epoch=2",
+        "epoch.change: 12 partitions began to move; 12 partitions finished moving  epoch=26  changes=24",
+        "move.start: partitions begin to move to other members  partitions=12",
+        "move.done: partitions have reached their new homes  partitions=12  pending=0",
+        "epoch.change: fir left  epoch=27",
+        "peer.left: fir is no member any more",
+    ];
+    assert_eq!(lines, expected);
+    assert_eq!(cluster.metrics.epochs.changes().len(), 26, "the history has each by itself");
+    assert_served(&cluster, &[r#"quorate_peer_state_changes_total{to="left"} 1"#]);
+}

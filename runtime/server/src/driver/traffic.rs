@@ -1,0 +1,39 @@
+//! What members say to each other that serves no request, counted as it passes: gossip, and what fills new copies.
+
+use quorate_core::cluster::ClusterState;
+use quorate_core::id::{Key, NodeId};
+use quorate_core::message::{Body, ChainMessage, HintMessage};
+use quorate_core::version::Record;
+
+use crate::observe::metrics::{Direction, Metrics};
+
+/// A message for `receiver` has come, or leaves.
+pub(super) fn count(
+    body: &Body,
+    direction: Direction,
+    receiver: NodeId,
+    cluster: Option<&ClusterState>,
+    metrics: &Metrics,
+) {
+    match body {
+        Body::Membership(message) => drop(metrics.gossip_messages(message.kind(), direction).inc()),
+        // The same message brings a whole copy what it has missed.
+        Body::Hint(HintMessage::Bring { key, record, .. })
+            if cluster.is_some_and(|cluster| is_being_filled(cluster, key, receiver)) =>
+        {
+            metrics.rebalance_bytes(direction).inc_by(bytes(key, record));
+        }
+        Body::Chain(ChainMessage::Rows { rows, .. }) => {
+            metrics.rebalance_bytes(direction).inc_by(rows.iter().map(|(key, record)| bytes(key, record)).sum());
+        }
+        _ => {}
+    }
+}
+
+fn is_being_filled(cluster: &ClusterState, key: &Key, home: NodeId) -> bool {
+    cluster.place(key).is_some_and(|place| cluster.replicas(place.group, place.partition).is_filled_later(home))
+}
+
+fn bytes(key: &Key, record: &Record) -> u64 {
+    (key.bytes().len() + record.value_bytes()) as u64
+}

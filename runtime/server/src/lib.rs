@@ -1,0 +1,34 @@
+//! The Quorate server: connects the state machine of [`quorate_core`] to sockets, clocks and storage.
+//!
+//! All protocol decisions are made in the core. Start reading at [`process`], which assembles a node, and [`driver`],
+//! which runs it.
+//!
+//! | module         | contents                                                          |
+//! |----------------|-------------------------------------------------------------------|
+//! | `process`      | startup, signals, configuration reload and shutdown               |
+//! | `driver`       | the event loop: feeds inputs to the node and executes its effects |
+//! | `peer`         | connections between nodes                                         |
+//! | `resp`         | the Redis protocol and its commands, without I/O                  |
+//! | `admin`        | the HTTP admin API and the status page                            |
+//! | `client`       | a RESP client, for the command line and the admin API             |
+//! | `config`       | loads and validates settings from the file, environment and flags |
+//! | `view`         | members, placement and reachability, as reported to clients       |
+//! | `observe`      | metrics, health, load and recent history                          |
+//! | `join_request` | the addresses and failure domains that a joining node announces   |
+//! | `recorder`     | records a node's inputs for replay                                |
+//! | `stream`       | a byte stream over TCP or a Unix socket                           |
+//! | `secret`       | secrets that are redacted when printed                            |
+
+pub mod admin;
+pub mod client;
+pub mod config;
+pub mod driver;
+pub mod join_request;
+pub mod observe;
+pub mod peer;
+pub mod process;
+pub mod recorder;
+pub mod resp;
+pub mod secret;
+pub mod stream;
+pub mod view;

@@ -1,0 +1,322 @@
+//! How the cluster fares, as one node sees it: one page that every door reads aloud.
+//!
+//! Health checks, `INFO`, metrics and the log say the same, because all of them read this. The driver writes it whenever
+//! something changes; threads beside it take a copy. It only tells: nothing is decided by it.
+
+use crate::join_request::Applicant;
+use crate::peer::{PeerFigures, PeerState};
+use quorate_console::format::lasted;
+use quorate_storage::alarms::Trouble;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+/// See the module's page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The other members, in order of their numbers.
+    pub members: Vec<MemberHealth>,
+    /// Whom the founding of the cluster waits for, as `name at address`; nobody once the cluster is founded.
+    pub awaited: Vec<String>,
+    /// Nodes that ask to be let in, and were never members.
+    pub newcomers: Vec<Applicant>,
+    /// How the partitions fare.
+    pub partitions: PartitionHealth,
+    /// This node will never count on the data that it has, and speaks to no other member.
+    pub is_refused: bool,
+    /// What is wrong with this node's own disk, the gravest first; added when the page is read.
+    pub disk: Vec<Trouble>,
+    /// Why this node's clock may not stamp new writes; added when the page is read.
+    pub clock: Option<String>,
+}
+
+/// Health of the partitions, counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionHealth {
+    /// All homes can be reached.
+    pub ok: u64,
+    /// A majority can.
+    pub quorum: u64,
+    /// Less than a majority can.
+    pub lost: u64,
+    /// How many more nodes may fail, whichever they are, before some partition has no majority.
+    pub failures_tolerated: u64,
+    /// The partitions that can spare no more than that.
+    pub weakest: u64,
+}
+
+/// How this node's copies compare with those of other members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Copies {
+    /// Members that have missed writes which this node keeps for them, and in how many partitions.
+    pub kept_for: Vec<(String, usize)>,
+    /// Members that held the same as this node, and when that was found last.
+    pub equal: Vec<(String, Instant)>,
+    /// Who leads the configuration log, as far as this node knows.
+    pub leader: Option<String>,
+}
+
+/// One other member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberHealth {
+    /// Its name.
+    pub name: String,
+    /// The way to it.
+    pub way: PeerFigures,
+    /// Since when it can be reached, or cannot; noted when the page is written.
+    pub since: Option<Instant>,
+}
+
+/// How much of the store works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// All of it.
+    Ok,
+    /// All of it, with less to spare.
+    Degraded,
+    /// Some keys cannot be read or written.
+    Fail,
+}
+
+impl Verdict {
+    /// Its word.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Degraded => "degraded",
+            Self::Fail => "fail",
+        }
+    }
+}
+
+impl Health {
+    /// Whether every partition has a majority of its homes, in every keyspace.
+    pub fn has_quorum(&self) -> bool {
+        self.partitions.lost == 0
+    }
+
+    /// The members that cannot be reached, each with how it stands: `n2 (silent), n3 (down)`; empty when all can.
+    pub fn unreachable(&self) -> String {
+        let away = self.members.iter().filter(|member| member.way.state != PeerState::Up);
+        let named = away.map(|member| format!("{} ({})", member.name, member.way.state.label()));
+        named.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Takes over since when members are as they were before.
+    pub fn remember_since(&mut self, before: &Self, now: Instant) {
+        let is_up = |member: &MemberHealth| member.way.state == PeerState::Up;
+        for member in &mut self.members {
+            let known = before.members.iter().find(|known| known.name == member.name && is_up(known) == is_up(member));
+            member.since = Some(known.and_then(|known| known.since).unwrap_or(now));
+        }
+    }
+
+    /// What an operator must know first: who is away and for how long, what still works, and how much more may happen.
+    pub fn summary(&self, now: Instant) -> (Verdict, String) {
+        let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = self.partitions;
+        let all = ok + quorum + lost;
+        let away = self.members.iter().filter(|member| member.way.state != PeerState::Up).map(|member| {
+            let time = member.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+            format!("{} {} for {}", member.name, member.way.state.label(), lasted(time))
+        });
+        let mut said: Vec<String> = away.collect();
+        if said.is_empty() && quorum > 0 {
+            said.push(format!("copies in {quorum} of {all} partitions are not whole yet"));
+        }
+        let is_whole = said.is_empty() && lost == 0;
+        if is_whole {
+            said.push(match self.members.len() {
+                0 => "the only member is up".to_owned(),
+                others => format!("all {} members are up", others + 1),
+            });
+        }
+        let mut words = said.join(", ");
+        let mut add = |more: String| words = if words.is_empty() { more } else { format!("{words}; {more}") };
+        if lost == 0 {
+            if !is_whole {
+                add("every key can be read and written".to_owned());
+            }
+            let others = if is_whole { "" } else { "other " };
+            let who = match failures_tolerated {
+                0 => format!("no {others}member"),
+                1 => format!("any one {others}member"),
+                more => format!("any {more} {others}members"),
+            };
+            let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
+            add(format!("in {share} partitions {who} may fail"));
+        } else if lost == all {
+            add("no quorum: only requests at level one are answered".to_owned());
+        } else {
+            add(format!("the keys in {lost} of {all} partitions have no quorum, all others work"));
+        }
+        let verdict = match (is_whole, lost) {
+            (true, _) => Verdict::Ok,
+            (false, 0) => Verdict::Degraded,
+            (false, _) => Verdict::Fail,
+        };
+        (verdict, words)
+    }
+
+    /// What is wrong, in one line; `None` when nothing is.
+    pub fn trouble(&self) -> Option<String> {
+        let disk = (!self.disk.is_empty()).then(|| format!("this node's disk: {}", self.disk_state()));
+        let clock = self.clock.as_ref().map(|why| format!("{why}, so it stamps no new writes in lww keyspaces"));
+        let all: Vec<String> = self.cluster_trouble().into_iter().chain(disk).chain(clock).collect();
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// The kinds of trouble with the own disk, each once: `disk-full, damaged`; `ok` when there is none.
+    pub fn disk_state(&self) -> String {
+        let mut kinds: Vec<&str> = self.disk.iter().map(|trouble| trouble.kind.label()).collect();
+        kinds.dedup();
+        if kinds.is_empty() { "ok".to_owned() } else { kinds.join(", ") }
+    }
+
+    /// What is wrong with the others, in one line. The disk's troubles log themselves.
+    pub fn cluster_trouble(&self) -> Option<String> {
+        let away = self.unreachable();
+        let PartitionHealth { ok, quorum, lost, .. } = self.partitions;
+        let all = ok + quorum + lost;
+        match (away.is_empty(), lost) {
+            (true, 0) if quorum == 0 => None,
+            (true, _) => Some(format!("{} of {all} partitions lack a copy that can be reached", quorum + lost)),
+            (false, 0) => Some(format!("cannot reach {away}; every partition has its quorum")),
+            (false, _) => Some(format!("cannot reach {away}; {lost} of {all} partitions have no quorum")),
+        }
+    }
+}
+
+impl fmt::Display for MemberHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PeerFigures { state, round_trip, queued_bytes, dropped } = self.way;
+        write!(f, "{} {}", self.name, state.label())?;
+        if let Some(round_trip) = round_trip {
+            write!(f, ", round trip {} us", round_trip.as_micros())?;
+        }
+        write!(f, ", {queued_bytes} bytes wait, {dropped} messages dropped")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_storage::alarms::TroubleKind;
+
+    #[test]
+    fn trouble_names_members_and_what_they_cost() {
+        let member = |name: &str, state| {
+            let way = PeerFigures { state, ..PeerFigures::default() };
+            MemberHealth { name: name.to_owned(), way, since: None }
+        };
+        let health = |second, third, partitions| {
+            let members = vec![member("n2", second), member("n3", third)];
+            Health { members, partitions, ..Health::default() }
+        };
+        let counted = |ok, quorum, lost| PartitionHealth { ok, quorum, lost, ..PartitionHealth::default() };
+        for (health, expected) in [
+            (health(PeerState::Up, PeerState::Up, counted(16, 0, 0)), None),
+            (
+                health(PeerState::Silent, PeerState::Up, counted(0, 16, 0)),
+                Some("cannot reach n2 (silent); every partition has its quorum"),
+            ),
+            (
+                health(PeerState::Silent, PeerState::Down, counted(4, 0, 12)),
+                Some("cannot reach n2 (silent), n3 (down); 12 of 16 partitions have no quorum"),
+            ),
+        ] {
+            assert_eq!(health.trouble().as_deref(), expected);
+        }
+        let full = Trouble {
+            kind: TroubleKind::DiskFull,
+            path: "log".into(),
+            offset: None,
+            reason: "No space left on device".to_owned(),
+            since: std::time::SystemTime::UNIX_EPOCH,
+        };
+        let mut health = health(PeerState::Up, PeerState::Up, counted(16, 0, 0));
+        health.disk = vec![full.clone(), full];
+        assert_eq!(health.trouble().as_deref(), Some("this node's disk: disk-full"));
+        assert_eq!(health.cluster_trouble(), None);
+        health.clock = Some("this node's clock is 9.000 s behind most others".to_owned());
+        let expected = "this node's disk: disk-full; this node's clock is 9.000 s behind most others, so it stamps no new \
+                        writes in lww keyspaces";
+        assert_eq!(health.trouble().as_deref(), Some(expected));
+        let near =
+            PeerFigures { round_trip: Some(quorate_core::time::Duration::from_micros(80)), ..Default::default() };
+        let line = MemberHealth { name: "n2".to_owned(), way: near, since: None }.to_string();
+        assert_eq!(line, "n2 down, round trip 80 us, 0 bytes wait, 0 messages dropped");
+    }
+    #[test]
+    fn the_summary_says_who_is_away_and_what_still_works() {
+        let begin = Instant::now();
+        let after = |seconds| begin + Duration::from_secs(seconds);
+        let health = |states: &[PeerState], ok, quorum, lost, failures_tolerated| {
+            let members = states.iter().zip(["n2", "n3"]).map(|(&state, name)| {
+                let way = PeerFigures { state, ..PeerFigures::default() };
+                MemberHealth { name: name.to_owned(), way, since: None }
+            });
+            let weakest = if quorum > 0 { quorum } else { ok };
+            let partitions = PartitionHealth { ok, quorum, lost, failures_tolerated, weakest };
+            Health { members: members.collect(), partitions, ..Health::default() }
+        };
+        let mut before = Health::default();
+        let (up, silent, down) = (PeerState::Up, PeerState::Silent, PeerState::Down);
+        for (at, states, (ok, quorum, lost), tolerated, verdict, expected) in [
+            (
+                0,
+                [up, up],
+                (16, 0, 0),
+                1,
+                Verdict::Ok,
+                "all 3 members are up; in all 16 partitions any one member may fail",
+            ),
+            (
+                5,
+                [up, up],
+                (12, 4, 0),
+                0,
+                Verdict::Degraded,
+                "copies in 4 of 16 partitions are not whole yet; every key can be read and written; in 4 of 16 partitions no \
+                 other member may fail",
+            ),
+            (
+                10,
+                [up, silent],
+                (0, 16, 0),
+                0,
+                Verdict::Degraded,
+                "n3 silent for 0 s; every key can be read and written; in all 16 partitions no other member may fail",
+            ),
+            (
+                51,
+                [up, down],
+                (0, 16, 0),
+                0,
+                Verdict::Degraded,
+                "n3 down for 41 s; every key can be read and written; in all 16 partitions no other member may fail",
+            ),
+            (
+                52,
+                [down, down],
+                (0, 0, 16),
+                0,
+                Verdict::Fail,
+                "n2 down for 0 s, n3 down for 42 s; no quorum: only requests at level one are answered",
+            ),
+            (
+                900,
+                [down, up],
+                (4, 2, 10),
+                0,
+                Verdict::Fail,
+                "n2 down for 14 min; the keys in 10 of 16 partitions have no quorum, all others work",
+            ),
+        ] {
+            let mut health = health(&states, ok, quorum, lost, tolerated);
+            health.remember_since(&before, after(at));
+            assert_eq!(health.summary(after(at)), (verdict, expected.to_owned()));
+            before = health;
+        }
+        let alone = health(&[], 16, 0, 0, 0);
+        assert_eq!(alone.summary(begin).1, "the only member is up; in all 16 partitions no member may fail");
+    }
+}

@@ -1,0 +1,148 @@
+//! The newest lines of this process's log, for whoever looks at the node from outside.
+//!
+//! A log goes to standard error and is gone; what was said last is also kept here. Keys and values are never logged, so
+//! none stand here either. The event with most lines makes room for a new one, so that a burst buries nothing rare.
+
+use std::collections::VecDeque;
+use std::fmt::{self, Write as _};
+use std::sync::{Mutex, PoisonError};
+
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+use tracing_subscriber::layer::Context;
+
+use crate::observe::eviction::most_dispensable;
+
+/// So many lines are kept: a few of each event that a bad day brings.
+const LINES_MAX: usize = 100;
+/// Longer ones end here.
+const LINE_BYTES_MAX: usize = 1_000;
+
+/// One line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogLine {
+    /// When it was said, as it stands in the log.
+    pub time: String,
+    /// How grave it is.
+    pub level: Level,
+    /// The name of the event, such as `peer.silent`.
+    pub event: String,
+    /// The sentence, and the figures behind it.
+    pub text: String,
+}
+
+/// The newest lines, the oldest first.
+#[derive(Debug, Default)]
+pub struct LogTail(Mutex<VecDeque<LogLine>>);
+
+/// That of this process.
+pub fn log_tail() -> &'static LogTail {
+    static TAIL: LogTail = LogTail(Mutex::new(VecDeque::new()));
+    &TAIL
+}
+
+impl LogTail {
+    /// Keeps a line.
+    pub fn push(&self, mut line: LogLine) {
+        if line.text.len() > LINE_BYTES_MAX {
+            let end = (0..=LINE_BYTES_MAX).rev().find(|&at| line.text.is_char_boundary(at));
+            line.text.truncate(end.unwrap_or(0));
+            line.text.push('…');
+        }
+        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.push_back(line);
+        if lines.len() > LINES_MAX {
+            let at = most_dispensable(&lines, |line| &line.event);
+            lines.remove(at);
+        }
+    }
+
+    /// All that are kept.
+    pub fn lines(&self) -> Vec<LogLine> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+}
+
+impl<S: Subscriber> Layer<S> for &'static LogTail {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut words = Words::default();
+        event.record(&mut words);
+        let Words { event: name, text, figures } = words;
+        let level = *event.metadata().level();
+        self.push(LogLine { time: timestamp(), level, event: name, text: text + &figures });
+    }
+}
+
+/// This moment, as the log writes it.
+pub(crate) fn timestamp() -> String {
+    let mut time = String::new();
+    // Where the calendar cannot be written, the line stands without.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+    time
+}
+
+/// What an event says.
+#[derive(Default)]
+struct Words {
+    event: String,
+    text: String,
+    figures: String,
+}
+
+impl Visit for Words {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "ev" => value.clone_into(&mut self.event),
+            _ => self.record_debug(field, &format_args!("{value}")),
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let written = match field.name() {
+            "message" => write!(self.text, "{value:?}"),
+            name => write!(self.figures, "  {name}={value:?}"),
+        };
+        written.expect("a String takes all that is written to it");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn the_newest_lines_stay_with_their_figures() {
+        static TAIL: LogTail = LogTail(Mutex::new(VecDeque::new()));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(&TAIL), || {
+            for number in 0..=LINES_MAX {
+                tracing::warn!(ev = "peer.silent", number, peer = "n2", "not a byte");
+            }
+            tracing::info!("{}", "é".repeat(LINE_BYTES_MAX));
+        });
+        let lines = TAIL.lines();
+        assert_eq!(lines.len(), LINES_MAX);
+        assert_eq!((lines[0].level, lines[0].event.as_str()), (Level::WARN, "peer.silent"));
+        assert_eq!(lines[0].text, "not a byte  number=2  peer=n2");
+        assert_eq!(lines[LINES_MAX - 1].text.chars().count(), LINE_BYTES_MAX / 2 + 1);
+    }
+
+    #[test]
+    fn a_burst_of_one_event_pushes_out_no_other() {
+        let tail = LogTail::default();
+        let line = |event: &str, text: usize| LogLine {
+            time: String::new(),
+            level: Level::INFO,
+            event: event.to_owned(),
+            text: text.to_string(),
+        };
+        tail.push(line("leader.elected", 0));
+        (1..=3 * LINES_MAX).for_each(|number| tail.push(line("repair.diff", number)));
+        let lines = tail.lines();
+        assert_eq!((lines.len(), &lines[0]), (LINES_MAX, &line("leader.elected", 0)));
+        assert_eq!(lines.last(), Some(&line("repair.diff", 3 * LINES_MAX)));
+    }
+}

@@ -1,0 +1,110 @@
+//! The other members, and how the cluster fares: written whenever something changes, read by every door.
+
+use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
+use super::{Metrics, NodeState};
+use crate::observe::health::{Copies, Health, PartitionHealth, Verdict};
+use crate::peer::{PeerFigures, PeerState};
+use std::sync::PoisonError;
+use std::time::Instant;
+
+impl Metrics {
+    /// Notes how many members can be reached, this node included, and how many cannot.
+    pub fn set_members(&self, up: usize, down: usize) {
+        self.members.get_or_create(&StateLabel { state: "up" }).set(up as i64);
+        self.members.get_or_create(&StateLabel { state: "down" }).set(down as i64);
+    }
+
+    fn set_partitions(&self, health: PartitionHealth) {
+        let PartitionHealth { ok, quorum, lost, failures_tolerated, .. } = health;
+        for (health, count) in [("ok", ok), ("quorum", quorum), ("lost", lost)] {
+            self.partitions.get_or_create(&HealthLabel { health }).set(count as i64);
+        }
+        self.failures_tolerated.set(failures_tolerated as i64);
+    }
+
+    /// Notes how the cluster fares.
+    pub fn set_health(&self, mut health: Health) {
+        self.set_partitions(health.partitions);
+        for member in &health.members {
+            self.set_peer(&member.name, &member.way);
+        }
+        let mut last = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_gone = |name: &str| health.members.iter().all(|member| member.name != name);
+        last.members.iter().filter(|member| is_gone(&member.name)).for_each(|member| self.forget_peer(&member.name));
+        health.remember_since(&last, Instant::now());
+        *last = health;
+    }
+
+    /// How the cluster fares, as last noted.
+    pub fn health(&self) -> Health {
+        let health = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Health { disk: self.troubles.now(), clock: self.clock_doubt(), ..health }
+    }
+
+    /// What to know first, said by the node of that name. One that counts for nothing says only why: it knows little of the others.
+    pub fn summary(&self, name: &str, health: &Health) -> (Verdict, String) {
+        match self.node_state() {
+            NodeState::Starting if !health.awaited.is_empty() => {
+                let awaited = health.awaited.join(", ");
+                (Verdict::Fail, format!("the first start needs every member once; waiting for {awaited}"))
+            }
+            NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
+            NodeState::Blank => (Verdict::Fail, format!("{name} stays out: {}", self.why_blank().unwrap_or_default())),
+            NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
+        }
+    }
+
+    /// Notes how far the clock of a member is ahead of this node's.
+    pub fn set_clock_offset(&self, peer: String, ahead_micros: i64) {
+        self.clock_offsets.get_or_create(&PeerLabel { peer }).set(ahead_micros as f64 / 1e6);
+    }
+
+    /// Notes how this node's copies compare with those of others.
+    pub fn set_copies(&self, copies: Copies) {
+        self.hints_pending.clear();
+        for (peer, partitions) in &copies.kept_for {
+            self.hints_pending.get_or_create(&PeerLabel { peer: peer.clone() }).set(*partitions as i64);
+        }
+        let oldest = copies.equal.iter().map(|(_, at)| at.elapsed()).max();
+        self.repair_oldest_seconds.set(oldest.unwrap_or_default().as_secs() as i64);
+        *self.copies.lock().unwrap_or_else(PoisonError::into_inner) = copies;
+    }
+
+    /// How this node's copies compare with those of others, as last noted.
+    pub fn copies(&self) -> Copies {
+        self.copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_peer(&self, name: &str, way: &PeerFigures) {
+        let label = PeerLabel { peer: name.to_owned() };
+        for state in PeerState::ALL {
+            let labels = PeerStateLabels { peer: name.to_owned(), state: state.label() };
+            self.peer_states.get_or_create(&labels).set(i64::from(state == way.state));
+        }
+        match way.round_trip {
+            Some(time) => {
+                self.peer_round_trips.get_or_create(&label).set(time.as_micros() as f64 / 1e6);
+            }
+            None => drop(self.peer_round_trips.remove(&label)),
+        }
+        // Whoever gossip says nothing of is there.
+        drop(self.peer_suspicion.get_or_create(&label));
+        self.peer_queues.get_or_create(&label).set(way.queued_bytes as i64);
+        let dropped = self.peer_drops.get_or_create(&label);
+        // A member that went and came back is counted anew; a counter only grows.
+        dropped.inc_by(way.dropped.saturating_sub(dropped.get()));
+    }
+
+    fn forget_peer(&self, name: &str) {
+        let label = PeerLabel { peer: name.to_owned() };
+        for state in PeerState::ALL {
+            self.peer_states.remove(&PeerStateLabels { peer: name.to_owned(), state: state.label() });
+        }
+        self.peer_round_trips.remove(&label);
+        self.clock_offsets.remove(&label);
+        self.peer_suspicion.remove(&label);
+        self.peer_queues.remove(&label);
+        self.peer_drops.remove(&label);
+        self.forget_home(name);
+    }
+}

@@ -1,0 +1,113 @@
+//! Client requests that have ended.
+//!
+//! They are looked up by position, not by label: a table of cells that are filled on first use, so that a node at rest
+//! exports few series and a busy one pays two atomic additions per request.
+
+use super::labels::{DurationLabels, OpLabel, RequestLabels};
+use super::{API, Level, Metrics, Op, RequestResult};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+use quorate_console::failure_counts::{BadEnd, SLOW_MICROS};
+use quorate_core::keyspace::Keyspace;
+use std::sync::OnceLock;
+
+/// Keyspaces that have series of their own; those behind them share one, so that no configuration floods a server.
+const KEYSPACES_NAMED: usize = 16;
+
+/// See the module's page.
+pub(super) struct Cells {
+    requests: Vec<OnceLock<Counter>>,
+    durations: Vec<OnceLock<Histogram>>,
+    /// Prefix and mode of each keyspace, in the order of the founding record.
+    keyspaces: OnceLock<Vec<(String, &'static str)>>,
+}
+
+impl Default for Cells {
+    fn default() -> Self {
+        let requests_max = Op::ALL.len() * Level::ALL.len() * RequestResult::ALL.len();
+        let durations_max = Op::ALL.len() * Level::ALL.len() * (KEYSPACES_NAMED + 2);
+        Self {
+            requests: std::iter::repeat_with(OnceLock::new).take(requests_max).collect(),
+            durations: std::iter::repeat_with(OnceLock::new).take(durations_max).collect(),
+            keyspaces: OnceLock::new(),
+        }
+    }
+}
+
+impl Metrics {
+    /// Says what the keyspaces are that requests are counted by: once, at the start.
+    pub fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
+        let named = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
+        // They never change: whoever comes second says the same.
+        let _ = self.cells.keyspaces.set(keyspaces.iter().map(named).collect());
+    }
+
+    /// Counts one request that has ended, in the keyspace of this number; several keys at once have none.
+    pub fn request_ended(&self, op: Op, keyspace: Option<usize>, level: Level, result: RequestResult, micros: u64) {
+        let row = op as usize * Level::ALL.len() + level as usize;
+        let column = keyspace.map_or(0, |number| number.min(KEYSPACES_NAMED) + 1);
+        let timed = &self.cells.durations[row * (KEYSPACES_NAMED + 2) + column];
+        let histogram = timed.get_or_init(|| {
+            let known = self.cells.keyspaces.get().zip(keyspace).and_then(|(known, number)| known.get(number));
+            let (keyspace, mode) = match known {
+                Some((prefix, mode)) if column <= KEYSPACES_NAMED => (prefix.clone(), *mode),
+                Some(_) => (String::new(), "others"),
+                None => (String::new(), "several"),
+            };
+            let labels = DurationLabels { api: API, op: op.label(), keyspace, mode, level: level.label() };
+            self.durations.get_or_create(&labels).clone()
+        });
+        histogram.observe(micros as f64 / 1e6);
+        let cell = &self.cells.requests[row * RequestResult::ALL.len() + result as usize];
+        let counter = cell.get_or_init(|| {
+            let labels = RequestLabels { api: API, op: op.label(), level: level.label(), result: result.label() };
+            self.requests.get_or_create(&labels).clone()
+        });
+        counter.inc();
+        if result == RequestResult::Shed {
+            self.bad_ends.count(BadEnd::Shed);
+        }
+        if micros > SLOW_MICROS {
+            self.bad_ends.count(BadEnd::Slow);
+        }
+        self.load.count(op == Op::Get, !matches!(result, RequestResult::Ok | RequestResult::Miss), micros);
+    }
+
+    /// Counts one request that found too few homes.
+    pub fn quorum_short(&self, op: Op) {
+        self.bad_ends.count(BadEnd::Short);
+        self.shortfalls.get_or_create(&OpLabel { op: op.label() }).inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::keyspace::Mode;
+
+    #[test]
+    fn ended_requests_appear_under_their_labels() {
+        let metrics = Metrics::new("0.1.0", "abc", "1");
+        let keyspace = |prefix: String| Keyspace::new(prefix.into(), Mode::Lww, [3, 2, 2]);
+        metrics.name_keyspaces(&(0..20).map(|number| keyspace(format!("k{number}:"))).collect::<Vec<_>>());
+        metrics.request_ended(Op::Get, Some(1), Level::Quorum, RequestResult::Miss, 250);
+        metrics.request_ended(Op::Get, Some(1), Level::Quorum, RequestResult::Miss, 350);
+        for number in [15, 16, 19] {
+            metrics.request_ended(Op::Put, Some(number), Level::Quorum, RequestResult::Ok, 350);
+        }
+        let text = metrics.encode();
+        let counted = r#"quorate_requests_total{api="resp",op="get",level="quorum",result="miss"} 2"#;
+        assert!(text.contains(counted), "{text}");
+        for (labels, count) in [
+            (r#"op="get",keyspace="k1:",mode="lww""#, 2),
+            (r#"op="put",keyspace="k15:",mode="lww""#, 1),
+            (r#"op="put",keyspace="",mode="others""#, 2),
+        ] {
+            let row =
+                format!(r#"quorate_request_duration_seconds_count{{api="resp",{labels},level="quorum"}} {count}"#);
+            assert!(text.contains(&row), "{row}\n{text}");
+        }
+        assert!(text.contains(r#"quorate_build_info{version="0.1.0",commit="abc",schema="1"} 1"#), "{text}");
+        assert!(text.ends_with("# EOF\n"));
+    }
+}

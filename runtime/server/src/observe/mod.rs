@@ -1,0 +1,8 @@
+//! Observability: metrics, cluster health, request load, and bounded histories of epochs and log lines.
+
+pub mod epoch_history;
+mod eviction;
+pub mod health;
+pub mod load;
+pub mod log_tail;
+pub mod metrics;

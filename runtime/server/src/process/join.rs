@@ -1,0 +1,165 @@
+//! Joining a cluster through a seed address.
+//!
+//! A node whose configuration names no members asks a seed for the bootstrap record, the member list and a free id. If a
+//! member has its name, it takes that member's id. On an empty disk it then asks to be admitted
+//! ([`quorate_core::Node::blank`]). A free id is not reserved, so the node asks the seeds again until it is admitted, and
+//! restarts if another node got its id.
+//!
+//! A member keeps the member list in its data directory and starts from it without a seed: its log records who joined and
+//! left, but not the addresses of the initial members.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_console::{info, warn};
+use quorate_core::Standing;
+use quorate_core::id::NodeId;
+use quorate_core::wire::Names;
+use quorate_storage::atomic_file::{self, Magic};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+
+use crate::config::Settings;
+use crate::peer::Invitation;
+use crate::view::{Cluster, ClusterView, MemberView};
+
+/// The pause after nobody has answered.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How often a node that waits to be admitted checks that its id is still free.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
+const MAGIC: Magic = *b"QMEMBER1";
+
+/// The same settings with what is known of the cluster; as long as it takes somebody to say it, where the data directory does not.
+/// Meanwhile `clients` are told that there is nothing to wait for.
+pub(super) async fn join(settings: Settings, clients: &TcpListener) -> Settings {
+    let invitation = match remembered(&settings) {
+        Some(invitation) => invitation,
+        None => tokio::select! {
+            invitation = ask_seeds(&settings) => invitation,
+            never = turn_away(clients) => match never {},
+        },
+    };
+    invited(settings, invitation)
+}
+
+/// Writes down who is in the cluster whenever that changes, once this node is one of them: before, the number that it asks with may
+/// still go to another.
+pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::Receiver<Arc<ClusterView>>) {
+    let (path, mut written) = (path(&data_dir), Vec::new());
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        let me = &view.members()[view.me()];
+        if view.has_known(me.id) && me.name == name && view.members() != written {
+            let Invitation { founding, members, free } = view.invitation();
+            match atomic_file::replace(&path, &MAGIC, &(founding, members, free))
+                .and_then(|()| atomic_file::sync_folder(&path))
+            {
+                Ok(()) => written = view.members().to_vec(),
+                Err(error) => {
+                    warn!(ev = "node.join", "cannot write {}: {error}; a start may need a seed", path.display())
+                }
+            }
+        }
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Resolves if the seeds offer this node another id while it waits to be admitted; otherwise never.
+pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
+    let is_waiting = || matches!(cluster.standing(), Standing::Starting | Standing::Joining);
+    while !settings.seeds.is_empty() && is_waiting() {
+        tokio::time::sleep(RECHECK_AFTER).await;
+        if cluster.standing() != Standing::Joining || remembered(settings).is_some() {
+            continue;
+        }
+        let offered = offered_id(&ask_seeds(settings).await, &settings.name);
+        if offered != settings.me && is_waiting() {
+            warn!(
+                ev = "node.join",
+                "another node has the id {}; restarting to join with the id {}", settings.me.0, offered.0
+            );
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// The id of the member with this name, or else a free one.
+fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> NodeId {
+    let known = || members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address));
+    let own = known().find(|member| member.name == name).map(|member| member.id);
+    // A seed of release 0.1.0 offers the id of the member that it admitted last.
+    let unused = (*free..).map(NodeId).find(|id| known().all(|member| member.id != *id));
+    own.or(unused).expect("there are more ids than members")
+}
+
+/// The settings that [`join`] returns without asking a seed, if the data directory has the member list.
+pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
+    remembered(settings).map(|invitation| invited(settings.clone(), invitation))
+}
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join("members")
+}
+
+/// What the data directory knows of the cluster that the configuration names.
+fn remembered(settings: &Settings) -> Option<Invitation> {
+    let (founding, members, free) = atomic_file::read(&path(settings.data_dir()), &MAGIC)?;
+    Some(Invitation { founding, members, free }).filter(|known| known.founding.cluster() == settings.founding.cluster())
+}
+
+async fn ask_seeds(settings: &Settings) -> Invitation {
+    let names = Names {
+        cluster: settings.sections.cluster.name.clone(),
+        node: settings.name.clone(),
+        applicant: String::new(),
+    };
+    let mut told = String::new();
+    loop {
+        for seed in &settings.seeds {
+            match Invitation::ask(seed, settings.founding.cluster(), &names).await {
+                Ok(invitation) => return invitation,
+                Err(error) => {
+                    let reason = format!("{seed}: {error}");
+                    if !told.contains(&reason) {
+                        warn!(ev = "node.join", seed, "cannot ask who is in the cluster: {error}");
+                        told += &reason;
+                    }
+                }
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn turn_away(clients: &TcpListener) -> std::convert::Infallible {
+    let answer = |mut client: TcpStream| async move {
+        // To close with a request unread would reset the connection, and the answer with it.
+        let _request = client.read(&mut [0; 1_024]).await?;
+        client.write_all(b"-LOADING this node waits for one of cluster.seeds to answer; ask another member\r\n").await
+    };
+    loop {
+        match clients.accept().await {
+            Ok((client, _)) => drop(spawn_local(tokio::time::timeout(PAUSE, answer(client)))),
+            // No file to spare.
+            Err(_) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+fn invited(settings: Settings, invitation: Invitation) -> Settings {
+    let me = offered_id(&invitation, &settings.name);
+    let Invitation { founding, members, .. } = invitation;
+    let known = members.into_iter().filter_map(|(id, address)| MemberView::from_address(NodeId(id), &address));
+    let mut members: Vec<MemberView> = known.collect();
+    info!(ev = "node.join", members = members.len(), %me, "the cluster is known");
+    let view = MemberView::from_address(me, &settings.applicant.address()).expect("the configuration was checked");
+    members.retain(|member| member.id != me);
+    members.push(view);
+    Settings { me, founding, names_keyspaces: false, members, ..settings }
+}

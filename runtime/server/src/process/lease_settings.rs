@@ -1,0 +1,45 @@
+//! Waits out the read leases of the previous run when `timeouts.lease` or `timeouts.election` has changed.
+//!
+//! A voter protects outstanding leases for as long as its settings say. With other settings it could help elect a leader
+//! that evicts a replica too early; see [`Config::lease_horizon`]. The file `lease-settings` in the data directory holds
+//! the values of the last run. Without the file they are assumed to be unchanged.
+
+use std::path::Path;
+
+use quorate_console::format::show;
+use quorate_console::warn;
+use quorate_core::config::Config;
+use quorate_core::time::Duration;
+use quorate_storage::atomic_file::{self, Magic};
+
+const MAGIC: Magic = *b"QLEASES1";
+
+/// Returns once the node may take part in elections with `config`.
+pub(super) async fn adopt(data_dir: &Path, config: &Config) {
+    let path = data_dir.join("lease-settings");
+    let current = (config.lease, config.election_timeout);
+    match atomic_file::read::<(Duration, Duration)>(&path, &MAGIC) {
+        Some(previous) if previous == current => return,
+        Some((lease, election_timeout)) => {
+            let horizon = Config { lease, election_timeout, ..config.clone() }.lease_horizon();
+            let wait = std::time::Duration::from_micros(horizon.as_micros());
+            warn!(
+                ev = "lease.wait",
+                "timeouts.lease or timeouts.election has changed; this node starts in {}, when the read leases of its last \
+                 run have expired",
+                show(wait)
+            );
+            tokio::time::sleep(wait).await;
+        }
+        None => {}
+    }
+    // A node with a full disk must still start, to serve reads and deletes.
+    if let Err(error) = atomic_file::replace(&path, &MAGIC, &current).and_then(|()| atomic_file::sync_folder(&path)) {
+        warn!(
+            ev = "disk.error",
+            "cannot write {}: {error}; before a restart with another timeouts.lease or timeouts.election, leave this node \
+             stopped for the sum of both",
+            path.display()
+        );
+    }
+}

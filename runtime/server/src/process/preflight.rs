@@ -1,0 +1,102 @@
+//! The checks of a start, applied to a data directory without changing it: `quorate serve --check-config`.
+
+use std::path::Path;
+
+use quorate_console::format::size;
+use quorate_core::durable::IdentityRecord;
+use quorate_storage::disk::{DirectoryError, DirectoryLock};
+use quorate_storage::inspect::{Contents, Task, inspect};
+use quorate_storage::{marker, migration};
+use rustix::fs::{Access, access};
+
+use super::recover::{check_identity, check_lost, refuse_to_forget, store_error};
+use super::{ServeError, join, quarantine};
+use crate::config::{EngineSettings, Settings};
+
+/// Checks the data directory as a start would, and returns warnings for the operator, such as a pending migration.
+///
+/// It writes nothing in the directory, and a node may be running on it.
+///
+/// # Errors
+/// The [`ServeError`] that would keep the node from serving.
+pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
+    let data_dir = settings.data_dir();
+    let EngineSettings::Lsm(options) = &settings.engine else {
+        return refuse_to_forget(data_dir).map(|()| Vec::new());
+    };
+    marker::check(data_dir)?;
+    let mut warnings = Vec::from_iter(check_access(data_dir)?);
+    let shown = data_dir.display();
+    if quarantine::is_ordered(data_dir) {
+        warnings.push(format!("the next start sets the data in {shown} aside and rejoins the cluster"));
+        return Ok(warnings);
+    }
+    let is_running = DirectoryLock::is_held(&data_dir.join("log"));
+    if is_running {
+        warnings.push(format!("{shown} is in use by a running node; stop that node before you start this one"));
+    }
+    let inspected = inspect(data_dir, options)
+        .map_err(|error| store_error(data_dir, error))
+        .and_then(|contents| check_lost(data_dir, &contents.lost).map(|()| contents));
+    let Contents { identity, task, .. } = match inspected {
+        // Files that change while they are read can look damaged.
+        Err(error) if is_running => {
+            warnings.push(format!("{shown} could not be checked while it is in use: {error}"));
+            return Ok(warnings);
+        }
+        inspected => inspected?,
+    };
+    if let Some(identity) = &identity {
+        check_owner(settings, identity)?;
+    }
+    if let Some(Task::Migrate { bytes }) = task {
+        migration::check_space(data_dir, bytes)?;
+    }
+    warnings.extend(task.map(|task| describe(data_dir, &task)));
+    Ok(warnings)
+}
+
+/// Fails if this user cannot write to the directory. One that cannot be created is only a warning: configurations are
+/// often checked before the directory is set up, or on another machine.
+fn check_access(data_dir: &Path) -> Result<Option<String>, DirectoryError> {
+    let may_write = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).map_err(std::io::Error::from);
+    if !data_dir.exists() {
+        let parent = data_dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+        let warning = |error| format!("{} does not exist, and this user cannot create it: {error}", data_dir.display());
+        return Ok(may_write(parent).err().map(warning));
+    }
+    let folders = [data_dir.to_owned(), data_dir.join("log"), data_dir.join("tree")];
+    for path in folders.into_iter().filter(|path| path.is_dir()) {
+        may_write(&path).map_err(|source| DirectoryError::Io { operation: "write to", path, source })?;
+    }
+    Ok(None)
+}
+
+fn check_owner(settings: &Settings, identity: &IdentityRecord) -> Result<(), ServeError> {
+    let check = |settings: &Settings| check_identity(settings, identity.me, &identity.founding);
+    if settings.seeds.is_empty() {
+        return check(settings);
+    }
+    match join::without_seeds(settings) {
+        Some(settings) => check(&settings),
+        // Only a seed could tell this node's id and the bootstrap record.
+        None if identity.founding.cluster() == settings.founding.cluster() => Ok(()),
+        None => check(settings),
+    }
+}
+
+fn describe(data_dir: &Path, task: &Task) -> String {
+    let shown = data_dir.display();
+    match task {
+        Task::Migrate { bytes } => format!(
+            "{shown} has format 1 (release 303aaef), and the next start migrates it, which needs about {} of free \
+             space and cannot be undone; stop all nodes before you start any with this release",
+            size(*bytes)
+        ),
+        Task::FinishMigration => format!("the migration of {shown} was interrupted, and the next start finishes it"),
+        Task::RepairTree(fault) => format!(
+            "the tree in {shown} is damaged ({fault}); the next start rebuilds it from the log if it can, and \
+             otherwise keeps what is readable"
+        ),
+    }
+}

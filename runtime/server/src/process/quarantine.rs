@@ -1,0 +1,89 @@
+//! Data that must not count any more, set aside on an operator's word, so that the node can begin a new life.
+//!
+//! Log and tree move to a folder `aside-1`, `aside-2`, ... of the data directory, which may be a disk of its own.
+//! Nothing is deleted. The running node only notes the order, by an empty folder; the next start carries it out, while
+//! nothing is open, and gives the folder its number last. So a crash at any moment leaves the order standing, and never
+//! half of the data in use.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_storage::atomic_file::sync_folder;
+use quorate_storage::disk::{DirectoryError, DirectoryLock};
+
+/// The folder of an order that is not carried out yet.
+const ORDERED: &str = "aside-next";
+
+/// Notes durably that the next start is to set the data aside.
+pub(super) fn order(data_dir: &Path) -> Result<(), DirectoryError> {
+    let ordered = data_dir.join(ORDERED);
+    fs::create_dir_all(&ordered).and_then(|()| sync_folder(&ordered)).map_err(failed("create", &ordered))
+}
+
+/// Whether the next start sets the data aside.
+pub(super) fn is_ordered(data_dir: &Path) -> bool {
+    data_dir.join(ORDERED).exists()
+}
+
+/// Sets the data aside if that was ordered; returns where it is.
+pub(super) fn carry_out(data_dir: &Path) -> Result<Option<PathBuf>, DirectoryError> {
+    let (ordered, log) = (data_dir.join(ORDERED), data_dir.join("log"));
+    if !ordered.exists() {
+        return Ok(None);
+    }
+    let _lock = log.exists().then(|| DirectoryLock::acquire(&log)).transpose()?;
+    // Whatever else lies there is not ours to move.
+    let is_data = |name: &String| name == "log" || name == "tree" || name.starts_with("tree.");
+    for name in names(data_dir).map_err(failed("list", data_dir))?.into_iter().filter(is_data) {
+        let (from, to) = (data_dir.join(&name), ordered.join(&name));
+        fs::rename(&from, &to).and_then(|()| sync_folder(&to)).map_err(failed("set aside", &from))?;
+    }
+    let mut numbered = (1..).map(|number| data_dir.join(format!("aside-{number}")));
+    let aside = numbered.find(|aside| !aside.exists()).expect("there are more numbers than folders");
+    fs::rename(&ordered, &aside).and_then(|()| sync_folder(&aside)).map_err(failed("rename", &ordered))?;
+    Ok(Some(aside))
+}
+
+/// Whether an earlier life has left its data here: then its cluster exists, and is not to be founded again.
+pub(super) fn has_earlier_life(data_dir: &Path) -> bool {
+    names(data_dir).is_ok_and(|names| names.iter().any(|name| name.starts_with("aside-")))
+}
+
+fn names(folder: &Path) -> io::Result<Vec<String>> {
+    fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
+    move |source| DirectoryError::Io { operation, path: path.to_owned(), source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sorted(folder: &Path) -> String {
+        let mut names = names(folder).unwrap();
+        names.sort();
+        names.join(" ")
+    }
+
+    #[test]
+    fn data_is_set_aside_on_order_only_and_whole_after_a_crash() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path();
+        for name in ["log", "tree", "tree.ledger", "members", "treehouse"] {
+            fs::create_dir(data.join(name)).unwrap();
+        }
+        assert!(carry_out(data).unwrap().is_none() && !has_earlier_life(data));
+        order(data).unwrap();
+        // A start has come so far.
+        fs::rename(data.join("tree"), data.join(ORDERED).join("tree")).unwrap();
+        assert_eq!(sorted(&carry_out(data).unwrap().unwrap()), "log tree tree.ledger");
+        assert!(carry_out(data).unwrap().is_none() && has_earlier_life(data));
+        fs::create_dir(data.join("log")).unwrap();
+        order(data).unwrap();
+        assert_eq!(sorted(&carry_out(data).unwrap().unwrap()), "log");
+        assert_eq!(sorted(data), "aside-1 aside-2 members treehouse");
+    }
+}

@@ -1,0 +1,193 @@
+//! `CLUSTER`: where keys live, told so that cluster-aware clients find a home by themselves.
+//!
+//! Every node answers for every key, so nothing here is an order: it saves clients a hop. Of each slot's homes the first
+//! that can be reached is named master, so that when a node goes its clients are led elsewhere at their next look.
+
+use crate::resp::decode::Request;
+use crate::resp::exchange::{Exchange, Turn};
+use crate::resp::options::number;
+use crate::resp::reply::Writer;
+use crate::view::Cluster;
+use quorate_core::placement::{SLOTS, slot};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::rc::Rc;
+
+/// `CLUSTER`.
+pub(super) fn cluster(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    if !exchange.endpoint.announce_cluster {
+        return exchange.error("ERR This instance has cluster support disabled (redis.announce = \"standalone\")");
+    }
+    let cluster = Rc::clone(&exchange.endpoint.cluster);
+    let subcommand = request.arg(1).to_ascii_lowercase();
+    match (&subcommand[..], request.len()) {
+        (b"slots", 2) => exchange.reply(|writer| write_slots(writer, &cluster)),
+        (b"shards", 2) => exchange.reply(|writer| write_shards(writer, &cluster)),
+        (b"nodes", 2) => {
+            let text = nodes(&cluster);
+            exchange.reply(|writer| writer.text(&text));
+        }
+        (b"info", 2) => {
+            let text = info(&cluster);
+            exchange.reply(|writer| writer.text(&text));
+        }
+        (b"myid", 2) => exchange.reply(|writer| {
+            let view = cluster.view();
+            writer.bulk(view.hex_id(view.me()).as_bytes());
+        }),
+        (b"keyslot", 3) => {
+            let slot = slot(request.arg(2));
+            exchange.reply(|writer| writer.integer(i64::from(slot)));
+        }
+        (b"countkeysinslot", 3) => match number(request.arg(2)).filter(|&slot| slot < u64::from(SLOTS)) {
+            Some(slot) => {
+                let keys = keys_in_slot(&cluster, slot as u16);
+                exchange.reply(|writer| writer.integer(i64::try_from(keys).unwrap_or(i64::MAX)));
+            }
+            None => exchange.error("ERR Invalid slot"),
+        },
+        (
+            b"meet" | b"forget" | b"failover" | b"setslot" | b"replicate" | b"addslots" | b"addslotsrange"
+            | b"delslots" | b"delslotsrange" | b"flushslots" | b"reset" | b"bumpepoch" | b"set-config-epoch"
+            | b"saveconfig",
+            _,
+        ) => exchange.error("ERR members come and go by `quorate cluster add` and `remove`, not by CLUSTER commands"),
+        (other, _) => {
+            let shown = other.escape_ascii();
+            exchange.error(format_args!(
+                "ERR unknown subcommand or wrong number of arguments for 'cluster|{shown}'; there are SLOTS, \
+                 SHARDS, NODES, INFO, MYID, KEYSLOT, COUNTKEYSINSLOT"
+            ));
+        }
+    }
+}
+
+/// Runs of slots with the same homes in the same order, the first reachable home leading.
+fn ranges(cluster: &Cluster) -> Vec<(u16, u16, Vec<usize>)> {
+    let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
+    let view = cluster.view();
+    for (first, last, mut homes) in view.slot_ranges() {
+        // A stable sort: those that can be reached first, each group in its order of preference.
+        homes.sort_by_key(|&home| !cluster.is_reachable(view.members()[home].id));
+        match ranges.last_mut() {
+            Some(before) if before.2 == homes => before.1 = last,
+            Some(_) | None => ranges.push((first, last, homes)),
+        }
+    }
+    ranges
+}
+
+fn write_slots(writer: &mut Writer<'_>, cluster: &Cluster) {
+    let (view, ranges) = (cluster.view(), ranges(cluster));
+    writer.array(ranges.len());
+    for (first, last, homes) in ranges {
+        writer.array(2 + homes.len());
+        writer.integer(i64::from(first));
+        writer.integer(i64::from(last));
+        for home in homes {
+            let member = &view.members()[home];
+            writer.array(3);
+            writer.bulk(member.host.as_bytes());
+            writer.integer(i64::from(member.port));
+            writer.bulk(view.hex_id(home).as_bytes());
+        }
+    }
+}
+
+fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
+    let view = cluster.view();
+    let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
+    for (first, last, homes) in ranges(cluster) {
+        shards.entry(homes).or_default().push((first, last));
+    }
+    writer.array(shards.len());
+    for (homes, slots) in shards {
+        writer.map(2);
+        writer.bulk(b"slots");
+        writer.array(slots.len() * 2);
+        for (first, last) in slots {
+            writer.integer(i64::from(first));
+            writer.integer(i64::from(last));
+        }
+        writer.bulk(b"nodes");
+        writer.array(homes.len());
+        for (place, &home) in homes.iter().enumerate() {
+            let member = &view.members()[home];
+            writer.map(7);
+            writer.bulk(b"id");
+            writer.bulk(view.hex_id(home).as_bytes());
+            writer.bulk(b"port");
+            writer.integer(i64::from(member.port));
+            writer.bulk(b"ip");
+            writer.bulk(member.host.as_bytes());
+            writer.bulk(b"endpoint");
+            writer.bulk(member.host.as_bytes());
+            writer.bulk(b"role");
+            writer.bulk(if place == 0 { b"master" } else { b"replica" });
+            writer.bulk(b"replication-offset");
+            writer.integer(0);
+            writer.bulk(b"health");
+            writer.bulk(if cluster.is_reachable(member.id) { b"online" } else { b"fail" });
+        }
+    }
+}
+
+/// One line per member, in the words of Redis: every member is a master, of the slots that it leads.
+fn nodes(cluster: &Cluster) -> String {
+    let view = cluster.view();
+    let mut led: Vec<Vec<(u16, u16)>> = vec![Vec::new(); view.members().len()];
+    for (first, last, homes) in ranges(cluster) {
+        match led[homes[0]].last_mut() {
+            Some(before) if before.1 + 1 == first => before.1 = last,
+            Some(_) | None => led[homes[0]].push((first, last)),
+        }
+    }
+    let mut text = String::new();
+    for (index, member) in view.members().iter().enumerate() {
+        let flags = match (index == view.me(), cluster.is_reachable(member.id)) {
+            (true, _) => "myself,master",
+            (false, true) => "master",
+            (false, false) => "master,fail",
+        };
+        let link = if cluster.is_reachable(member.id) { "connected" } else { "disconnected" };
+        let (id, host, port, bus) = (view.hex_id(index), &member.host, member.port, member.peer_port);
+        let epoch = index + 1;
+        write!(text, "{id} {host}:{port}@{bus} {flags} - 0 0 {epoch} {link}").expect(STRING);
+        for &(first, last) in &led[index] {
+            if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") }.expect(STRING);
+        }
+        text.push('\n');
+    }
+    text
+}
+
+const STRING: &str = "a String takes all that is written to it";
+
+fn info(cluster: &Cluster) -> String {
+    let health = cluster.metrics.health();
+    let state = if cluster.figures().is_ready && health.has_quorum() { "ok" } else { "fail" };
+    let slots_each = u64::from(SLOTS / cluster.view().founding().partitions());
+    let fail = health.partitions.lost * slots_each;
+    let slots_ok = u64::from(SLOTS) - fail;
+    let (known, epoch) = (cluster.view().members().len(), cluster.metrics.epoch.get());
+    format!(
+        "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{slots_ok}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:{fail}\r\ncluster_known_nodes:{known}\r\ncluster_size:{known}\r\n\
+         cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
+    )
+}
+
+/// About how many keys of a slot this node holds: its records spread evenly over the slots it is a home of.
+fn keys_in_slot(cluster: &Cluster, slot: u16) -> u64 {
+    let view = cluster.view();
+    let me = view.me();
+    let mut homed = 0;
+    let mut is_home = false;
+    for (first, last, homes) in view.slot_ranges() {
+        if homes.contains(&me) {
+            homed += u64::from(last - first) + 1;
+            is_home |= (first..=last).contains(&slot);
+        }
+    }
+    if is_home { cluster.figures().keys.div_ceil(homed) } else { 0 }
+}

@@ -1,0 +1,205 @@
+//! Commands about the connection itself: who the client is, and how it wants to be spoken to.
+
+use crate::resp::client::ConnectionLevels;
+use crate::resp::contexts::Contexts;
+use crate::resp::decode::Request;
+use crate::resp::exchange::{Close, Exchange, Turn};
+use crate::resp::options;
+use crate::resp::reply::{Protocol, REDIS_VERSION};
+
+/// `HELLO`.
+pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let protocol = match request.arg_if(1) {
+        None => exchange.client.protocol,
+        Some(b"2") => Protocol::Resp2,
+        Some(b"3") => Protocol::Resp3,
+        Some(_) => return exchange.error("NOPROTO unsupported protocol version"),
+    };
+    let (mut at, mut name) = (2, None);
+    while let Some(option) = request.arg_if(at) {
+        match (&option.to_ascii_lowercase()[..], request.arg_if(at + 1), request.arg_if(at + 2)) {
+            (b"auth", Some(user), Some(password)) => {
+                if let Err(text) = check_password(exchange, user, password) {
+                    return exchange.error(text);
+                }
+                at += 3;
+            }
+            (b"setname", Some(offered), _) => {
+                let Some(offered) = printable(offered) else { return exchange.error(BAD_NAME) };
+                name = Some(offered);
+                at += 2;
+            }
+            _ => return exchange.error(format_args!("ERR syntax error in HELLO option '{}'", option.escape_ascii())),
+        }
+    }
+    if !exchange.client.is_authenticated {
+        return exchange.error(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
+             <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
+             the same time",
+        );
+    }
+    if let Some(name) = name {
+        exchange.client.name = name;
+    }
+    exchange.client.protocol = protocol;
+    let (id, mode) = (exchange.client.id, exchange.endpoint.mode());
+    exchange.reply(|writer| {
+        writer.map(7);
+        for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+            writer.bulk(field.as_bytes());
+            writer.bulk(value.as_bytes());
+        }
+        writer.bulk(b"proto");
+        writer.integer(writer.protocol().number());
+        writer.bulk(b"id");
+        writer.integer(i64::try_from(id).unwrap_or(i64::MAX));
+        for (field, value) in [("mode", mode), ("role", "master")] {
+            writer.bulk(field.as_bytes());
+            writer.bulk(value.as_bytes());
+        }
+        writer.bulk(b"modules");
+        writer.array(0);
+    });
+}
+
+/// `AUTH`.
+pub(super) fn auth(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let checked = match request.len() {
+        2 => check_password(exchange, b"default", request.arg(1)),
+        3 => check_password(exchange, request.arg(1), request.arg(2)),
+        _ => Err("ERR wrong number of arguments for 'auth' command"),
+    };
+    match checked {
+        Ok(()) => exchange.reply(|writer| writer.ok()),
+        Err(text) => exchange.error(text),
+    }
+}
+
+fn check_password(exchange: &mut Exchange, user: &[u8], password: &[u8]) -> Result<(), &'static str> {
+    match &exchange.endpoint.password {
+        None => Err("ERR AUTH called without any password configured for the default user: see auth.password_file"),
+        Some(secret) if user == b"default" && secret.matches(password) => {
+            exchange.client.is_authenticated = true;
+            Ok(())
+        }
+        Some(_) => Err("WRONGPASS invalid username-password pair or user is disabled."),
+    }
+}
+
+/// `QUIT`.
+pub(super) fn quit(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    exchange.reply(|writer| writer.ok());
+    exchange.close = Close::AfterOutput;
+}
+
+/// `RESET`.
+pub(super) fn reset(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    let is_open = exchange.endpoint.password.is_none();
+    exchange.client.reset(is_open);
+    exchange.contexts = Contexts::default();
+    exchange.reply(|writer| writer.simple("RESET"));
+}
+
+/// `CLIENT`.
+pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
+    let subcommand = request.arg(1).to_ascii_lowercase();
+    match (&subcommand[..], request.len()) {
+        (b"id", 2) => {
+            let id = i64::try_from(exchange.client.id).unwrap_or(i64::MAX);
+            exchange.reply(|writer| writer.integer(id));
+        }
+        (b"getname", 2) => {
+            let name = exchange.client.name.clone();
+            exchange.reply(|writer| if name.is_empty() { writer.null() } else { writer.bulk(name.as_bytes()) });
+        }
+        (b"setname", 3) => match printable(request.arg(2)) {
+            Some(name) => {
+                exchange.client.name = name;
+                exchange.reply(|writer| writer.ok());
+            }
+            None => exchange.error(BAD_NAME),
+        },
+        (b"setinfo", 4) => set_info(exchange, request),
+        (b"info", 2) | (b"list", _) => {
+            // A session knows itself only, so the list has one line.
+            let line = exchange.client.line(turn.now);
+            exchange.reply(|writer| writer.text(&line));
+        }
+        (b"no-evict" | b"no-touch", 3) => exchange.reply(|writer| writer.ok()),
+        (b"reply", 3) => set_replies(exchange, request),
+        _ => {
+            let shown = subcommand.escape_ascii();
+            exchange.error(format_args!(
+                "ERR unknown subcommand or wrong number of arguments for 'client|{shown}'; there are \
+                 ID, SETNAME, GETNAME, SETINFO, INFO, LIST, NO-EVICT, NO-TOUCH, REPLY"
+            ));
+        }
+    }
+}
+
+/// `Q.CONSISTENCY`: the answer says what holds from now on.
+pub(super) fn consistency(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match options::levels(request, exchange.client.levels) {
+        Ok(levels) => exchange.client.levels = levels,
+        Err(text) => return exchange.error(text),
+    }
+    let ConnectionLevels { read, write } = exchange.client.levels;
+    exchange.reply(|writer| {
+        writer.map(2);
+        for (field, level) in [("read", read), ("write", write)] {
+            writer.bulk(field.as_bytes());
+            writer.bulk(options::name_of(level).as_bytes());
+        }
+    });
+}
+
+/// `Q.SESSION`.
+pub(super) fn session(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match (request.arg_if(1), request.len()) {
+        (None, _) => {
+            exchange.contexts.is_session = true;
+            let token = exchange.contexts.token(&exchange.endpoint.tokens);
+            exchange.reply(|writer| writer.bulk(token.as_bytes()));
+        }
+        (Some(word), 3) if word.eq_ignore_ascii_case(b"token") => {
+            match exchange.contexts.resume(&exchange.endpoint.tokens, request.arg(2)) {
+                Ok(()) => exchange.reply(|writer| writer.ok()),
+                Err(_) => exchange.error("ERR TOKEN is not what Q.SESSION returned in this cluster"),
+            }
+        }
+        _ => exchange.error("ERR Q.SESSION takes nothing, or TOKEN and what it returned before"),
+    }
+}
+
+fn set_info(exchange: &mut Exchange, request: &Request<'_>) {
+    let Some(value) = printable(request.arg(3)) else { return exchange.error(BAD_NAME) };
+    match &request.arg(2).to_ascii_lowercase()[..] {
+        b"lib-name" => exchange.client.lib_name = value,
+        b"lib-ver" => exchange.client.lib_version = value,
+        _ => return exchange.error("ERR CLIENT SETINFO takes LIB-NAME or LIB-VER"),
+    }
+    exchange.reply(|writer| writer.ok());
+}
+
+fn set_replies(exchange: &mut Exchange, request: &Request<'_>) {
+    match &request.arg(2).to_ascii_lowercase()[..] {
+        b"on" => {
+            exchange.client.wants_replies = true;
+            exchange.reply(|writer| writer.ok());
+        }
+        b"off" => exchange.client.wants_replies = false,
+        b"skip" => exchange.client.skips_next = true,
+        _ => exchange.error("ERR CLIENT REPLY takes ON, OFF or SKIP"),
+    }
+}
+
+const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
+/// The longest name that a client may give itself.
+const NAME_BYTES_MAX: usize = 256;
+
+/// A name that can stand in a line of text.
+fn printable(bytes: &[u8]) -> Option<String> {
+    let fits = bytes.len() <= NAME_BYTES_MAX && bytes.iter().all(u8::is_ascii_graphic);
+    fits.then(|| String::from_utf8(bytes.to_vec()).ok()).flatten()
+}

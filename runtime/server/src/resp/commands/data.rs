@@ -1,0 +1,183 @@
+//! Commands over keys: from words to requests of the node.
+
+use super::conditional;
+use super::single_key::{Single, key, read};
+use super::ttl::{self, SetOptions};
+use crate::observe::metrics::Op;
+use crate::resp::decode::Request;
+use crate::resp::errors::Asked;
+use crate::resp::exchange::{CallRequest, Exchange, Turn};
+use crate::resp::options::{self, Options};
+use crate::resp::pipeline::{JoinKind, Shape};
+use quorate_core::input::{Command, Lifetime};
+use quorate_core::keyspace::Consistency;
+use quorate_core::update::Condition;
+use quorate_core::version::CausalContext;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `GET`.
+pub(super) fn get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, Shape::Value, request)
+}
+
+/// `STRLEN`.
+pub(super) fn strlen(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, Shape::Length, request)
+}
+
+/// `TYPE`.
+pub(super) fn kind(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, Shape::Type, request)
+}
+
+/// `SET`.
+pub(super) fn set(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    let SetOptions { lasts, when, tells } = ttl::of_set(request, turn.now)?;
+    if tells || when != Condition::Always {
+        return conditional::set(exchange, turn, request, when, tells);
+    }
+    let (key_bytes, value) = request.own_two(1);
+    let command = match lasts {
+        Some(lasts) => Command::Put { value, lasts, context: None, presented: None },
+        None => Command::Delete { context: None, presented: None },
+    };
+    let single = Single { op: Op::Put, shape: Shape::Ok, key: key(key_bytes)?, command };
+    single.send(exchange, turn, request, Options::default());
+    Ok(())
+}
+
+/// `DEL` and `UNLINK`.
+pub(super) fn del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    joined(exchange, turn, JoinKind::Delete, request)
+}
+
+/// `EXISTS`.
+pub(super) fn exists(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    joined(exchange, turn, JoinKind::Count, request)
+}
+
+/// `MGET`.
+pub(super) fn mget(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    joined(exchange, turn, JoinKind::Values, request)
+}
+
+/// `MSET`.
+pub(super) fn mset(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    if request.len().is_multiple_of(2) {
+        return Err("ERR wrong number of arguments for 'mset' command".to_owned());
+    }
+    joined(exchange, turn, JoinKind::Store, request)
+}
+
+/// `Q.GET`.
+pub(super) fn q_get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    q_read(exchange, turn, request, Shape::Value)
+}
+
+/// `Q.SIBLINGS`.
+pub(super) fn q_siblings(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    q_read(exchange, turn, request, Shape::Values)
+}
+
+/// `Q.VERSION`.
+pub(super) fn q_version(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    q_read(exchange, turn, request, Shape::Version)
+}
+
+fn q_read(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, shape: Shape) -> Result<(), String> {
+    let mut options = options::parse(request, 2, true, &exchange.endpoint.tokens)?;
+    let shape = if options.meta { Shape::ReadMeta } else { shape };
+    let newest_only = shape == Shape::Value && !exchange.endpoint.buries_siblings;
+    let command = Command::Get { context: options.context.take(), newest_only };
+    let single = Single { op: Op::Get, shape, key: key(request.own(1))?, command };
+    single.send(exchange, turn, request, options);
+    Ok(())
+}
+
+/// `Q.HELD`.
+pub(super) fn q_held(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    // Whatever its client has seen: this is about the copy.
+    let command = Command::Get { context: Some(CausalContext::EMPTY), newest_only: false };
+    let single = Single { op: Op::Get, shape: Shape::Held, key: key(request.own(1))?, command };
+    single.send(exchange, turn, request, Options { consistency: Consistency::Own, ..Options::default() });
+    Ok(())
+}
+
+/// `Q.MISSED`.
+pub(super) fn q_missed(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    exchange.ask_host(turn, request, CallRequest::Missed(key(request.own(1))?));
+    Ok(())
+}
+
+/// `Q.WAITSYNC`.
+pub(super) fn q_waitsync(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    let timeout = Some(options::timeout(request.arg(2))?);
+    // Whoever reads at ALL brings every home what it lacks before he answers.
+    let command = Command::Get { context: None, newest_only: false };
+    let single = Single { op: Op::Get, shape: Shape::Version, key: key(request.own(1))?, command };
+    single.send(exchange, turn, request, Options { consistency: Consistency::All, timeout, ..Options::default() });
+    Ok(())
+}
+
+/// `Q.PUT`.
+pub(super) fn q_put(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    let mut options = options::parse(request, 3, false, &exchange.endpoint.tokens)?;
+    let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
+    let (key_bytes, value) = request.own_two(1);
+    let (lasts, context, presented) = (options.lasts, options.context.take(), options.presented);
+    let command = Command::Put { value, lasts, context, presented };
+    Single { op: Op::Put, shape, key: key(key_bytes)?, command }.send(exchange, turn, request, options);
+    Ok(())
+}
+
+/// `Q.DEL`.
+pub(super) fn q_del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
+    let mut options = options::parse(request, 2, false, &exchange.endpoint.tokens)?;
+    let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
+    let command = Command::Delete { context: options.context.take(), presented: options.presented };
+    Single { op: Op::Del, shape, key: key(request.own(1))?, command }.send(exchange, turn, request, options);
+    Ok(())
+}
+
+/// A command over several keys: one request of the node each.
+fn joined(exchange: &mut Exchange, turn: &mut Turn<'_>, kind: JoinKind, request: &Request<'_>) -> Result<(), String> {
+    let step = if kind == JoinKind::Store { 2 } else { 1 };
+    let mut places: Vec<usize> = (1..request.len()).step_by(step).collect();
+    let batch_max = exchange.limits().batch_max;
+    if places.len() > batch_max {
+        return Err(format!("ERR at most {batch_max} keys per command (limits.max_batch)"));
+    }
+    // A key named twice is one operation, the last of several stores; two at once would have no order.
+    match kind {
+        JoinKind::Store => {
+            let last: BTreeMap<_, _> = places.iter().map(|&place| (request.arg(place), place)).collect();
+            places.retain(|&place| last[request.arg(place)] == place);
+        }
+        JoinKind::Delete => {
+            let mut seen = BTreeSet::new();
+            places.retain(|&place| seen.insert(request.arg(place)));
+        }
+        JoinKind::Values | JoinKind::Count => {}
+    }
+    let mut requests = Vec::with_capacity(places.len());
+    for place in places {
+        requests.push(match kind {
+            JoinKind::Store => {
+                let (key_bytes, value) = request.own_two(place);
+                let key = key(key_bytes)?;
+                let context = exchange.contexts.get(&key);
+                (key, Command::Put { value, lasts: Lifetime::Forever, context, presented: None })
+            }
+            JoinKind::Values | JoinKind::Count | JoinKind::Delete => {
+                let newest_only = kind != JoinKind::Delete && !exchange.endpoint.buries_siblings;
+                (key(request.own(place))?, Command::Get { context: None, newest_only })
+            }
+        });
+    }
+    let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
+    // Errors of single keys name their own numbers; this counts the request.
+    let asked = Asked::new(None, Consistency::Keyspace, op == Op::Get);
+    let reply = exchange.pending(op, Shape::Joined, asked, request);
+    exchange.send_joined(turn, kind, reply, requests);
+    Ok(())
+}

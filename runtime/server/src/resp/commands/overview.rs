@@ -1,0 +1,91 @@
+//! `Q.CLUSTER`: how the cluster fares, for whoever has the client port and no other. From what this node knows; nobody is asked.
+
+use crate::observe::health::{Health, PartitionHealth};
+use crate::peer::PeerState;
+use crate::resp::decode::Request;
+use crate::resp::exchange::{Exchange, Turn};
+use crate::resp::reply::Writer;
+use crate::view::{ClusterView, MemberView};
+use quorate_core::keyspace::{Keyspace, Levels, Regional};
+use std::rc::Rc;
+
+/// `Q.CLUSTER`.
+pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    let cluster = Rc::clone(&exchange.endpoint.cluster);
+    let (view, health, leader) = (cluster.view(), cluster.metrics.health(), cluster.metrics.copies().leader);
+    let (verdict, summary) = cluster.metrics.summary(view.own_name(), &health);
+    let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = health.partitions;
+    exchange.reply(|writer| {
+        writer.map(9);
+        texts(
+            writer,
+            &[
+                ("cluster", view.name()),
+                ("verdict", verdict.label()),
+                ("summary", &summary),
+                ("seen_by", view.own_name()),
+            ],
+        );
+        numbers(writer, &[("epoch", view.epoch())]);
+        writer.bulk(b"leader");
+        match &leader {
+            Some(leader) => writer.bulk(leader.as_bytes()),
+            None => writer.null(),
+        }
+        writer.bulk(b"partitions");
+        let partitions = [
+            ("all", ok + quorum + lost),
+            ("ok", ok),
+            ("quorum", quorum),
+            ("lost", lost),
+            ("failures_tolerated", failures_tolerated),
+            ("weakest", weakest),
+        ];
+        writer.map(partitions.len());
+        numbers(writer, &partitions);
+        writer.bulk(b"members");
+        writer.array(view.members().len());
+        view.members().iter().for_each(|one| member(writer, one, &view, &health));
+        let least = view.founding().keyspaces().iter().map(write_quorum).min().unwrap_or(1);
+        numbers(writer, &[("write_quorum_min", least.into())]);
+    });
+}
+
+/// A lower bound on the replicas that hold a write acknowledged at the keyspace's default level.
+fn write_quorum(keyspace: &Keyspace) -> u8 {
+    match (keyspace.rules().levels, keyspace.level) {
+        (Levels::Majority, _) => keyspace.n / 2 + 1,
+        (Levels::PerRequest, None) => keyspace.w,
+        (Levels::PerRequest, Some(Regional::LocalOne)) => 1,
+        (Levels::PerRequest, Some(Regional::LocalQuorum | Regional::EachQuorum)) => {
+            keyspace.regions.values().min().map_or(1, |replicas| replicas / 2 + 1)
+        }
+    }
+}
+
+fn member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {
+    let MemberView { id, name, host, port, .. } = member;
+    // The page of health is about the others: this node is there.
+    let other = health.members.iter().find(|other| other.name == *name);
+    let state = other.map_or(PeerState::Up, |other| other.way.state).label();
+    writer.map(6);
+    texts(
+        writer,
+        &[("name", name), ("address", &format!("{host}:{port}")), ("region", view.region_of(*id)), ("state", state)],
+    );
+    numbers(writer, &[("votes", view.is_voter(*id).into()), ("leaving", view.is_leaving(*id).into())]);
+}
+
+fn texts(writer: &mut Writer<'_>, fields: &[(&str, &str)]) {
+    for (field, text) in fields {
+        writer.bulk(field.as_bytes());
+        writer.bulk(text.as_bytes());
+    }
+}
+
+fn numbers(writer: &mut Writer<'_>, fields: &[(&str, u64)]) {
+    for &(field, number) in fields {
+        writer.bulk(field.as_bytes());
+        writer.integer(i64::try_from(number).unwrap_or(i64::MAX));
+    }
+}

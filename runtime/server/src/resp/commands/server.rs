@@ -1,0 +1,321 @@
+//! Commands that tell of the node: answered at once, from what the [`Endpoint`] knows.
+
+use crate::peer::PeerFigures;
+use crate::resp::decode::Request;
+use crate::resp::endpoint::Endpoint;
+use crate::resp::exchange::{CallRequest, Exchange, Turn, Wanted};
+use crate::resp::glob::matches;
+use crate::resp::options::number;
+use crate::resp::reply::REDIS_VERSION;
+use crate::view::{Cluster, Figures};
+use bytes::Bytes;
+use quorate_core::Standing;
+use quorate_core::cluster::Change;
+use quorate_core::id::ClientId;
+use std::fmt::Write;
+use std::rc::Rc;
+
+/// `PING`.
+pub(super) fn ping(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    if request.len() > 2 {
+        return exchange.error("ERR wrong number of arguments for 'ping' command");
+    }
+    exchange.reply(|writer| match request.arg_if(1) {
+        None => writer.simple("PONG"),
+        Some(text) => writer.bulk(text),
+    });
+}
+
+/// `ECHO`.
+pub(super) fn echo(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    exchange.reply(|writer| writer.bulk(request.arg(1)));
+}
+
+/// `SELECT`.
+pub(super) fn select(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    if request.arg(1) == b"0" {
+        exchange.reply(|writer| writer.ok());
+    } else {
+        exchange.error("ERR DB index is out of range: there is one database, 0");
+    }
+}
+
+/// `READONLY`, `READWRITE` and `ASKING`: there is nothing to do for them.
+pub(super) fn accept(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    exchange.reply(|writer| writer.ok());
+}
+
+/// `Q.EPOCH`. Whoever asks again after `NEXT` sees whether the cluster still decides.
+pub(super) fn epoch(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match (request.len(), request.arg_if(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
+        (1, _) => {}
+        (2, Some(b"next")) => {
+            // Something else that waits to be decided will do as well.
+            exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing);
+        }
+        _ => return exchange.error("ERR syntax error: Q.EPOCH [NEXT]"),
+    }
+    let epoch = exchange.endpoint.cluster.view().epoch();
+    exchange.reply(|writer| writer.integer(i64::try_from(epoch).unwrap_or(i64::MAX)));
+}
+
+/// `SCAN`.
+pub(super) fn scan(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
+    match wanted_keys(request) {
+        Ok(wanted) => exchange.ask_host(turn, request, CallRequest::Keys(wanted)),
+        Err(text) => exchange.error(text),
+    }
+}
+
+fn wanted_keys(request: &Request<'_>) -> Result<Wanted, &'static str> {
+    let cursor = number(request.arg(1)).ok_or("ERR invalid cursor")?;
+    let mut wanted = Wanted { cursor, count: 10, pattern: Bytes::from_static(b"*"), own: false };
+    let mut at = 2;
+    while let Some(option) = request.arg_if(at) {
+        let value = request.arg_if(at + 1);
+        match (&option.to_ascii_lowercase()[..], value) {
+            (b"own", _) => {
+                (wanted.own, at) = (true, at + 1);
+                continue;
+            }
+            (b"match", Some(_)) => wanted.pattern = request.own(at + 1),
+            (b"count", Some(count)) => {
+                let count =
+                    number(count).filter(|count| *count > 0).ok_or("ERR value is not an integer or out of range")?;
+                wanted.count = count.min(KEYS_MAX) as usize;
+            }
+            // There are no others.
+            (b"type", Some(kind)) if kind.eq_ignore_ascii_case(b"string") => {}
+            (b"type", Some(_)) => wanted.pattern = Bytes::new(),
+            _ => return Err("ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN]"),
+        }
+        at += 2;
+    }
+    Ok(wanted)
+}
+
+/// Keys in one answer, whatever `COUNT` says.
+const KEYS_MAX: u64 = 10_000;
+
+/// `Q.REGISTER`.
+pub(super) fn register(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    let last = &exchange.endpoint.last_client;
+    let next = last.get().map(|last| ClientId { number: last.number + 1, ..last });
+    last.set(next);
+    match next {
+        Some(client) => exchange.reply(|writer| writer.bulk(client.to_string().as_bytes())),
+        None => exchange.error("LOADING this node has no identity yet; ask another member"),
+    }
+}
+
+/// `Q.ADMIT`.
+pub(super) fn admit(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let cluster = Rc::clone(&exchange.endpoint.cluster);
+    let name = String::from_utf8_lossy(request.arg(1)).into_owned();
+    let change = cluster.admitting(&name).ok_or_else(|| {
+        let name = name.escape_debug();
+        format!(
+            "nobody called '{name}' asks for a place: start it, without cluster.bootstrap. If it runs and says that it stays \
+             out, add its admin port to --admin"
+        )
+    });
+    propose(exchange, &cluster, change);
+}
+
+/// `Q.REJOIN`.
+pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match exchange.endpoint.cluster.rejoin(&String::from_utf8_lossy(request.arg(1))) {
+        Ok(()) => exchange.reply(|writer| writer.ok()),
+        Err(why) => exchange.error(format_args!("ERR {why}")),
+    }
+}
+
+/// `Q.REMOVE`.
+pub(super) fn remove(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let cluster = Rc::clone(&exchange.endpoint.cluster);
+    let is_lost = match (request.len(), request.len() > 2 && request.arg(2).eq_ignore_ascii_case(b"lost")) {
+        (2, _) => false,
+        (3, true) => true,
+        _ => return exchange.error("ERR syntax error: Q.REMOVE name [LOST]"),
+    };
+    let name = String::from_utf8_lossy(request.arg(1)).into_owned();
+    propose(exchange, &cluster, cluster.removing(&name, is_lost));
+}
+
+/// `Q.RECOVER`.
+pub(super) fn recover(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let cluster = Rc::clone(&exchange.endpoint.cluster);
+    let change = match &request.arg(1).to_ascii_lowercase()[..] {
+        b"alone" if cluster.metrics.copies().leader.is_some() => {
+            Err("the members decide by themselves: nothing is lost".to_owned())
+        }
+        b"alone" => cluster.recovering(false).ok_or_else(|| "this node is no member".to_owned()),
+        b"copies" => cluster.recovering(true).ok_or_else(|| "no copy waits for what is lost".to_owned()),
+        _ => Err("syntax error: Q.RECOVER ALONE|COPIES".to_owned()),
+    };
+    propose(exchange, &cluster, change);
+}
+
+/// The cluster is to decide something; what came of it is seen in what the cluster is.
+fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, String>) {
+    // A restarted node waits for a majority of the members, which forced recovery does without.
+    let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == Standing::Returning;
+    match change {
+        _ if !cluster.figures().is_ready && !is_forced => {
+            exchange.error("ERR this node does not count yet; ask another member");
+        }
+        Ok(change) => {
+            exchange.endpoint.proposes.replace(Some(change));
+            exchange.reply(|writer| writer.ok());
+        }
+        Err(why) => exchange.error(format_args!("ERR {why}")),
+    }
+}
+
+/// `Q.REPAIR`.
+pub(super) fn repair(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    exchange.endpoint.wants_comparison.set(true);
+    exchange.reply(|writer| writer.ok());
+}
+
+/// `INFO`.
+pub(super) fn info(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    let sections: Vec<_> = (1..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
+    let text = info_text(&exchange.endpoint, &sections);
+    exchange.reply(|writer| writer.text(&text));
+}
+
+/// `DBSIZE`.
+pub(super) fn dbsize(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
+    let keys = exchange.endpoint.cluster.figures().keys;
+    exchange.reply(|writer| writer.integer(i64::try_from(keys).unwrap_or(i64::MAX)));
+}
+
+/// `TIME`.
+pub(super) fn time(exchange: &mut Exchange, turn: &mut Turn<'_>, _: &Request<'_>) {
+    let micros = turn.now.wall.as_micros();
+    exchange.reply(|writer| {
+        writer.array(2);
+        writer.bulk((micros / 1_000_000).to_string().as_bytes());
+        writer.bulk((micros % 1_000_000).to_string().as_bytes());
+    });
+}
+
+/// `CONFIG`.
+pub(super) fn config(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
+    match &request.arg(1).to_ascii_lowercase()[..] {
+        b"get" if request.len() >= 3 => {
+            let settings = settings(&exchange.endpoint);
+            let asked: Vec<_> = (2..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
+            let is_asked = |name: &str| asked.iter().any(|pattern| matches(pattern, name.as_bytes()));
+            let found: Vec<_> = settings.iter().filter(|(name, _)| is_asked(name)).collect();
+            exchange.reply(|writer| {
+                writer.map(found.len());
+                for (name, value) in found {
+                    writer.bulk(name.as_bytes());
+                    writer.bulk(value.as_bytes());
+                }
+            });
+        }
+        b"get" => exchange.error("ERR wrong number of arguments for 'config|get' command"),
+        b"set" | b"rewrite" => {
+            exchange.error("ERR settings are read once, from quorate.toml; change it there and restart the node");
+        }
+        other => {
+            let shown = other.escape_ascii();
+            exchange.error(format_args!("ERR unknown subcommand '{shown}'; there is CONFIG GET"));
+        }
+    }
+}
+
+/// What tools ask `CONFIG GET` for.
+fn settings(endpoint: &Endpoint) -> Vec<(&'static str, String)> {
+    vec![
+        ("appendonly", "yes".to_owned()),
+        ("cluster-enabled", if endpoint.announce_cluster { "yes" } else { "no" }.to_owned()),
+        ("databases", "1".to_owned()),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory-policy", "noeviction".to_owned()),
+        ("proto-max-bulk-len", endpoint.limits.get().frame_bytes_max.to_string()),
+        ("save", String::new()),
+        ("timeout", (endpoint.limits.get().idle.as_micros() / 1_000_000).to_string()),
+    ]
+}
+
+/// The text of `INFO`: all sections, or those named.
+fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
+    let (cluster, view) = (&endpoint.cluster, endpoint.cluster.view());
+    let Figures { keys, uptime_seconds, is_ready } = cluster.figures();
+    let wants = |name: &str| {
+        let is_all = |section: &Vec<u8>| matches!(&section[..], b"all" | b"default" | b"everything");
+        sections.is_empty() || sections.iter().any(|section| section == name.as_bytes() || is_all(section))
+    };
+    let (clients, mode) = (cluster.metrics.clients_connected(), endpoint.mode());
+    let (members, me) = (view.members(), view.me());
+    let member = &members[me];
+    let (port, run_id) = (member.port, view.hex_id(me));
+    let (process, days) = (std::process::id(), uptime_seconds / 86_400);
+    let reachable = members.iter().filter(|member| cluster.is_reachable(member.id)).count();
+    let epoch = cluster.metrics.epoch.get();
+    let disk_bytes = cluster.metrics.tree_bytes.get() + cluster.metrics.wal_kept_bytes.get();
+    let health = cluster.metrics.health();
+    let (away, awaited) = (health.unreachable(), health.awaited.join(", "));
+    let state = match (is_ready && health.has_quorum(), health.trouble()) {
+        (false, _) => "fail",
+        (true, Some(_)) => "degraded",
+        (true, None) => "ok",
+    };
+    let mut member_lines = String::new();
+    for member in &health.members {
+        let PeerFigures { state, round_trip, queued_bytes, dropped } = member.way;
+        let (name, state, micros) = (&member.name, state.label(), round_trip.map_or(0, |time| time.as_micros()));
+        let line = format!("state={state},round_trip_us={micros},queue_bytes={queued_bytes},dropped={dropped}");
+        write!(member_lines, "member_{name}:{line}\r\n").expect(STRING);
+    }
+    let sections_of_info = [
+        (
+            "server",
+            format!(
+                "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\nos:{os}\r\narch_bits:64\r\n\
+                 process_id:{process}\r\nrun_id:{run_id}\r\ntcp_port:{port}\r\nuptime_in_seconds:{uptime_seconds}\r\n\
+                 uptime_in_days:{days}\r\n",
+                os = std::env::consts::OS,
+            ),
+        ),
+        ("clients", format!("# Clients\r\nconnected_clients:{clients}\r\n")),
+        ("memory", "# Memory\r\nused_memory:0\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n".to_owned()),
+        (
+            "persistence",
+            "# Persistence\r\nloading:0\r\nasync_loading:0\r\nrdb_bgsave_in_progress:0\r\naof_enabled:1\r\n".to_owned(),
+        ),
+        ("replication", "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n".to_owned()),
+        ("cluster", format!("# Cluster\r\ncluster_enabled:{}\r\n", u8::from(endpoint.announce_cluster))),
+        ("keyspace", format!("# Keyspace\r\ndb0:keys={keys},expires=0,avg_ttl=0\r\n")),
+        (
+            "quorate",
+            format!(
+                "# Quorate\r\nnode:{name}\r\ncluster:{cluster}\r\nready:{ready}\r\nmembers:{count}\r\n\
+                 members_reachable:{reachable}\r\nmembers_unreachable:{away}\r\nfounding_waits_for:{awaited}\r\n\
+                 cluster_state:{state}\r\ndisk_state:{disk}\r\nclock_state:{clock}\r\n{member_lines}epoch:{epoch}\r\n\
+                 keyspaces:{keyspaces}\r\ndisk_bytes:{disk_bytes}\r\n",
+                keyspaces = view.keyspaces(),
+                disk = health.disk_state(),
+                name = member.name,
+                cluster = view.name(),
+                ready = u8::from(is_ready),
+                clock = health.clock.as_deref().unwrap_or("ok"),
+                count = members.len(),
+            ),
+        ),
+    ];
+    let mut text = String::new();
+    for (name, section) in sections_of_info {
+        if wants(name) {
+            let gap = if text.is_empty() { "" } else { "\r\n" };
+            write!(text, "{gap}{section}").expect(STRING);
+        }
+    }
+    text
+}
+
+const STRING: &str = "a String takes all that is written to it";

@@ -1,0 +1,216 @@
+//! Answers into replies: what a finished slot is written as.
+
+use super::conditional;
+use super::endpoint::{Endpoint, SessionLimits};
+use super::errors;
+use super::output::Output;
+use super::pipeline::{Join, JoinKind, Part, Shape, Slot, State};
+use super::reply::{Protocol, Writer};
+use crate::observe::metrics::Op;
+use bytes::Bytes;
+use quorate_core::effect::{ClientResponse, Outcome};
+use quorate_core::time::{Duration, WallTime};
+use quorate_core::version::{ClockAhead, Hlc, Values, Version};
+
+/// Writes the reply of a finished slot.
+pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
+    let Slot { state, shape, asked, key, value, op, .. } = slot;
+    match state {
+        State::Waiting => panic!("a slot is written when it is finished"),
+        State::Written(bytes) => output.append(bytes),
+        State::Answered(response, _) if errors::is_failure(&response.outcome) => {
+            let mut text = errors::error(&response, &asked, || endpoint.cluster.metrics.health()).unwrap_or_default();
+            // A client that writes the same once more says by this that it is the same write.
+            if response.outcome == Outcome::Unknown
+                && !response.version.is_absent()
+                && let (Some(key), Op::Put | Op::Del) = (&key, op)
+            {
+                let name = endpoint.tokens.name_write(key.bytes(), response.version, value.as_deref());
+                text.push_str(" version=");
+                text.push_str(&name);
+            }
+            Writer::new(output.tail(), protocol).error(text);
+        }
+        State::Answered(response, at) => {
+            let token = || {
+                let key = key.as_ref().expect("whoever tells a context knows its key");
+                endpoint.tokens.encode(key.bytes(), &response.context)
+            };
+            let at = asked.is_dated().then_some(at);
+            match shape {
+                Shape::ReadMeta | Shape::WriteMeta => {
+                    let (context, is_read) = (token(), shape == Shape::ReadMeta);
+                    // The level that held: where others stood in for homes, the one that was asked for did not.
+                    let level = if response.hints > 0 { "sloppy".to_owned() } else { asked.level_text() };
+                    Told { response, at, context, level }.write(is_read, protocol, endpoint, output);
+                }
+                Shape::Held => held(&response, at, &mut Writer::new(output.tail(), protocol)),
+                Shape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
+                _ => answered(response, shape, protocol, output),
+            }
+        }
+        State::Joining(join) => joined(*join, protocol, &endpoint.limits.get(), output),
+    }
+}
+
+fn answered(response: ClientResponse, shape: Shape, protocol: Protocol, output: &mut Output) {
+    let ClientResponse { outcome, version, lasts, .. } = response;
+    let mut writer = Writer::new(output.tail(), protocol);
+    match shape {
+        Shape::Value => value_or_null(single(outcome), protocol, output),
+        Shape::Ok => writer.ok(),
+        Shape::Length => writer.integer(single(outcome).map_or(0, |value| value.len() as i64)),
+        Shape::Type => writer.simple(if single(outcome).is_some() { "string" } else { "none" }),
+        Shape::Seconds => writer.integer(single(outcome).map_or(-2, |_| seconds(lasts))),
+        Shape::Millis => writer.integer(single(outcome).map_or(-2, |_| millis(lasts))),
+        Shape::Values => values(found(outcome).as_ref(), protocol, output),
+        Shape::Version if version.is_absent() => writer.null(),
+        Shape::Version => writer.bulk(version.to_string().as_bytes()),
+        Shape::Found => writer.integer(i64::from(outcome == Outcome::Stored)),
+        Shape::Attempt(told) => {
+            if let Some(value) = conditional::tell(told, outcome, &mut writer) {
+                value_or_null(value, protocol, output);
+            }
+        }
+        Shape::Context | Shape::WriteMeta | Shape::ReadMeta | Shape::Held => panic!("they say more than the outcome"),
+        Shape::Joined => panic!("a joined reply has parts"),
+    }
+}
+
+/// What a reply with `META` tells.
+struct Told {
+    response: ClientResponse,
+    /// When it was answered, if versions tell times.
+    at: Option<WallTime>,
+    context: String,
+    level: String,
+}
+
+impl Told {
+    fn write(self, is_read: bool, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
+        let Self { response, at, context, level } = self;
+        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, lasts } = response;
+        let age = if is_read { age_millis(version, at) } else { None };
+        let told = [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), lasts.is_some()];
+        let mut writer = Writer::new(output.tail(), protocol);
+        writer.map(4 + told.into_iter().filter(|is_told| *is_told).count());
+        if is_read {
+            writer.bulk(b"values");
+            values(found(outcome).as_ref(), protocol, output);
+            writer = Writer::new(output.tail(), protocol);
+        }
+        for (field, text) in [("version", version.to_string()), ("ctx", context), ("level", level)] {
+            writer.bulk(field.as_bytes());
+            writer.bulk(text.as_bytes());
+        }
+        writer.bulk(b"acks");
+        writer.integer(i64::from(acks));
+        if is_read {
+            let view = endpoint.cluster.view();
+            writer.bulk(b"via");
+            writer.array(via.len());
+            via.into_iter().for_each(|home| writer.bulk(view.name_of(home).as_bytes()));
+        }
+        let ahead = superseded.map(|ClockAhead { by_micros }| by_micros.div_ceil(1_000) as i64);
+        let numbers = [
+            ("age_ms", age),
+            ("ttl", lasts.map(|_| millis(lasts))),
+            ("hints", (hints > 0).then_some(i64::from(hints))),
+            ("superseded", ahead),
+        ];
+        for (field, number) in numbers.into_iter().filter_map(|(field, number)| Some((field, number?))) {
+            writer.bulk(field.as_bytes());
+            writer.integer(number);
+        }
+    }
+}
+
+/// What the node's own copy holds: how much, and since when, but no value.
+fn held(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>) {
+    let ClientResponse { outcome, version, .. } = response;
+    let count = if let Outcome::Values(values) = outcome { values.count() } else { 0 };
+    let age = age_millis(*version, at);
+    writer.map(3 + usize::from(age.is_some()));
+    writer.bulk(b"version");
+    writer.bulk(version.to_string().as_bytes());
+    let numbers =
+        [("values", Some(count as i64)), ("bytes", Some(errors::value_bytes(outcome) as i64)), ("age_ms", age)];
+    for (field, number) in numbers.into_iter().filter_map(|(field, number)| Some((field, number?))) {
+        writer.bulk(field.as_bytes());
+        writer.integer(number);
+    }
+}
+
+/// How long ago a version was written, as far as clocks agree; nothing where none was.
+fn age_millis(version: Version, at: Option<WallTime>) -> Option<i64> {
+    let age = Hlc::of_wall(at?).since(version.hlc).as_micros() / 1_000;
+    (!version.is_absent()).then(|| i64::try_from(age).unwrap_or(i64::MAX))
+}
+
+/// What a command without `META` returns: of several values, which only a keyspace with siblings has, the newest.
+fn single(outcome: Outcome) -> Option<Bytes> {
+    found(outcome).map(|values| values.first)
+}
+
+fn found(outcome: Outcome) -> Option<Values> {
+    match outcome {
+        Outcome::Values(values) => Some(values),
+        Outcome::Missing | Outcome::Stored | Outcome::Unknown => None,
+        Outcome::Changed { .. } | Outcome::Unmet { .. } => None,
+        Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => None,
+    }
+}
+
+fn values(values: Option<&Values>, protocol: Protocol, output: &mut Output) {
+    Writer::new(output.tail(), protocol).array(values.map_or(0, Values::count));
+    for value in values.into_iter().flat_map(Values::iter) {
+        value_or_null(Some(value.clone()), protocol, output);
+    }
+}
+
+fn value_or_null(value: Option<Bytes>, protocol: Protocol, output: &mut Output) {
+    let mut writer = Writer::new(output.tail(), protocol);
+    let Some(value) = value else { return writer.null() };
+    writer.bulk_header(value.len());
+    output.append(value);
+    Writer::new(output.tail(), protocol).end();
+}
+
+fn joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut Output) {
+    let mut writer = Writer::new(output.tail(), protocol);
+    if let Some(text) = join.failure_text() {
+        return writer.error(text);
+    }
+    match join.kind {
+        JoinKind::Store => writer.ok(),
+        JoinKind::Count | JoinKind::Delete => writer.integer(join.done() as i64),
+        // One reply must leave room for the client to take it.
+        JoinKind::Values if join.value_bytes > limits.output_bytes_max / 4 * 3 => {
+            let (bytes, bytes_max) = (join.value_bytes, limits.output_bytes_max / 4 * 3);
+            writer.error(format_args!("ERR the values have {bytes} bytes together, at most {bytes_max} fit one reply"));
+        }
+        JoinKind::Values => {
+            writer.array(join.parts.len());
+            for part in join.parts {
+                let value = match part {
+                    Part::Value(value) => Some(value),
+                    Part::Missing | Part::Done | Part::Failed | Part::Open(_) | Part::OpenAgain(..) => None,
+                };
+                value_or_null(value, protocol, output);
+            }
+        }
+    }
+}
+
+/// What `PTTL` says of a value that is there: milliseconds, at least 1 as long as it lasts, or -1 if it does not end.
+fn millis(lasts: Option<Duration>) -> i64 {
+    lasts.map_or(-1, |lasts| i64::try_from(lasts.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX).max(1))
+}
+
+/// What `TTL` says of it: seconds, rounded as Redis does, so that a time that was just set is told as it was set.
+fn seconds(lasts: Option<Duration>) -> i64 {
+    match millis(lasts) {
+        -1 => -1,
+        millis => millis.saturating_add(500) / 1_000,
+    }
+}

@@ -1,0 +1,350 @@
+//! One connection as a value: bytes in, calls out, answers in, bytes out.
+//!
+//! The side towards the client: reads requests off the line, looks each up in the table of commands, and lets it be
+//! carried out once there is room. Limits hold for each connection: above [`SessionLimits::in_flight_max`] requests, or
+//! [`SessionLimits::in_flight_bytes_max`] bytes of requests, expected answers and unwritten replies, the next request
+//! waits in the read buffer and the host stops reading. So it does when the node as a whole has much to do and this
+//! connection has a request there already: an overloaded node is slow before it refuses anybody. A client that asks for much and takes nothing is cut off when its
+//! replies exceed [`SessionLimits::output_bytes_max`], or half of that for longer than its patience.
+//!
+//! State: the request being received and how long it has taken; everything behind it is the exchange's.
+
+use super::command::{Action, Command};
+use super::commands;
+use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
+use super::endpoint::{Endpoint, SessionLimits};
+use super::exchange::{Close, CloseReason, Exchange, Listed, SessionCall, Turn};
+use super::output::Output;
+use super::transaction;
+use super::unsupported;
+use bytes::{Buf, BytesMut};
+use quorate_core::effect::ClientResponse;
+use quorate_core::time::{Duration, Instant, Now};
+use std::mem;
+use std::rc::Rc;
+
+/// Room for reading that a connection has while its requests are small.
+const READ_BUFFER_BYTES: usize = 16 << 10;
+/// With less room than this a read would cost more than it brings.
+const READ_ROOM_MIN: usize = 4 << 10;
+/// A sender that is slower than this is taken to be stuck, once its patience is over.
+const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
+/// After so long a connection counts as silent.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// One connection.
+#[derive(Debug)]
+pub struct Session {
+    exchange: Exchange,
+    input: BytesMut,
+    /// The size of the allocation behind `input`.
+    input_allocated: usize,
+    /// How many more bytes the request being received needs, as far as is known.
+    bytes_wanted: usize,
+    decoder: Decoder,
+    /// A whole request waits for room or for those before it.
+    is_blocked: bool,
+    born: Instant,
+    heard: Instant,
+    request_since: Option<Instant>,
+    /// Since when the client has taken nothing of many replies, and how many bytes it had taken then.
+    stalled_since: Option<(Instant, u64)>,
+}
+
+impl Session {
+    /// A connection that has just been accepted. `connection` is the host's number for it, `peer` its address in words.
+    pub fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
+        Self {
+            exchange: Exchange::new(endpoint, connection, peer, now),
+            input: BytesMut::new(),
+            input_allocated: 0,
+            bytes_wanted: 1,
+            decoder: Decoder::default(),
+            is_blocked: false,
+            born: now.monotonic,
+            heard: now.monotonic,
+            request_since: None,
+            stalled_since: None,
+        }
+    }
+
+    /// Where the host reads to: a buffer with room. A large value gets one that holds just it, so that it is never
+    /// copied.
+    pub fn read_buffer(&mut self) -> &mut BytesMut {
+        let is_oversized = self.input_allocated > 2 * READ_BUFFER_BYTES;
+        if self.input.is_empty() && is_oversized && self.bytes_wanted < READ_BUFFER_BYTES {
+            self.input = BytesMut::new();
+        }
+        let room = self.input.capacity() - self.input.len();
+        // A buffer that a large value nearly fills is not grown: that would move the value.
+        if room < self.bytes_wanted || (room < READ_ROOM_MIN && self.input.len() < READ_BUFFER_BYTES) {
+            self.input.reserve(self.bytes_wanted.max(READ_BUFFER_BYTES));
+            self.input_allocated = self.input.capacity();
+        }
+        &mut self.input
+    }
+
+    /// Whether the host should read: not while a request waits for room, and not once the connection will close.
+    pub fn wants_input(&self) -> bool {
+        !self.is_blocked && self.exchange.close == Close::No
+    }
+
+    /// Whether a whole request waits: [`Self::advance`] may take it after an answer came or output was written.
+    pub fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// What to do with the connection.
+    pub fn close(&self) -> Close {
+        self.exchange.close
+    }
+
+    /// Some of the output was written.
+    pub fn wrote(&mut self) {
+        self.exchange.account();
+    }
+
+    /// What is to be written.
+    pub fn output(&mut self) -> &mut Output {
+        &mut self.exchange.output
+    }
+
+    /// The calls that are at the node: for the host to name to it when the connection is lost.
+    pub fn waiting_calls(&self) -> Vec<u64> {
+        self.exchange.waiting_calls()
+    }
+
+    /// Takes every request that is whole and has room; appends what the node must do to `calls`.
+    pub fn advance(&mut self, now: Now, calls: &mut Vec<SessionCall>) {
+        if self.exchange.close != Close::No {
+            return;
+        }
+        // Both are lent to the request while it is carried out, which changes the rest of the session.
+        let mut input = mem::take(&mut self.input);
+        let mut decoder = mem::take(&mut self.decoder);
+        let mut turn = Turn { now, calls };
+        let mut taken = 0;
+        let mut has_taken = false;
+        self.is_blocked = false;
+        while self.exchange.close == Close::No {
+            let progress = decoder.step(&input[taken..], self.bounds());
+            let frame_bytes = match progress {
+                Ok(Progress::Complete { frame_bytes }) => frame_bytes,
+                Ok(Progress::Incomplete { bytes_needed }) => {
+                    self.bytes_wanted = bytes_needed - (input.len() - taken);
+                    break;
+                }
+                Ok(Progress::Skip { bytes }) => {
+                    taken += bytes;
+                    continue;
+                }
+                Ok(Progress::Skipped { bytes }) => {
+                    if !self.exchange.has_room(false) {
+                        self.is_blocked = true;
+                        self.bytes_wanted = 1;
+                        break;
+                    }
+                    self.refuse_long();
+                    (self.heard, has_taken) = (now.monotonic, true);
+                    taken += bytes;
+                    decoder.take();
+                    continue;
+                }
+                Err(malformed) => {
+                    self.refuse_stream(malformed);
+                    break;
+                }
+            };
+            let frame = &input[taken..taken + frame_bytes];
+            let request = decoder.request(frame);
+            let command = request.arg_if(0).and_then(commands::lookup);
+            if !self.has_room(command, &request) {
+                self.is_blocked = true;
+                self.bytes_wanted = 1;
+                break;
+            }
+            self.heard = now.monotonic;
+            has_taken = true;
+            if frame_bytes * SLICE_SHARE < self.input_allocated {
+                execute(&mut self.exchange, &mut turn, command, &request);
+                taken += frame_bytes;
+            } else {
+                input.advance(taken);
+                taken = 0;
+                let frame = input.split_to(frame_bytes).freeze();
+                let request = decoder.shared_request(&frame, self.input_allocated);
+                execute(&mut self.exchange, &mut turn, command, &request);
+            }
+            decoder.take();
+        }
+        input.advance(taken);
+        if self.exchange.close != Close::No {
+            // What follows will never be looked at.
+            input = BytesMut::new();
+            self.input_allocated = 0;
+        }
+        let has_begun = !self.is_blocked && (!input.is_empty() || decoder.is_within_request());
+        let began = self.request_since.filter(|_| !has_taken).unwrap_or(now.monotonic);
+        self.request_since = has_begun.then_some(began);
+        self.input = input;
+        self.decoder = decoder;
+    }
+
+    /// Brings the answer of a call; may append further calls. To be called once for each.
+    pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
+        self.exchange.complete(&mut Turn { now, calls }, sequence, response);
+    }
+
+    /// Brings the answer of a call about keys.
+    pub fn listed(&mut self, sequence: u64, listed: Listed) {
+        self.finish_listing(sequence, Ok(listed));
+    }
+
+    /// Like [`Self::listed`], or answers with an error reply.
+    pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<Listed, String>) {
+        self.exchange.listed(sequence, listed);
+    }
+
+    /// Looks at the time: to be called every second or so. The connection may have to close.
+    pub fn on_tick(&mut self, now: Instant) {
+        if self.exchange.close != Close::No {
+            return self.watch_last_answers(now);
+        }
+        let Exchange { output, client, .. } = &self.exchange;
+        let limits = self.exchange.limits();
+        // Time for what has come already, at the slowest pace that counts as moving.
+        let come = (self.input.len() + self.decoder.skipped()) as u64;
+        let earned = Duration::from_micros(come * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
+        let is_stuck = self.request_since.is_some_and(|since| now.since(since) > limits.patience + earned);
+        let taken = output.written();
+        self.stalled_since = match self.stalled_since {
+            _ if output.len() <= limits.output_bytes_max / 2 => None,
+            Some((since, before)) if before == taken => Some((since, before)),
+            Some(_) | None => Some((now, taken)),
+        };
+        let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > limits.patience);
+        let reason = if is_unread {
+            CloseReason::OutputFull
+        } else if !client.is_authenticated && now.since(self.born) > limits.patience {
+            CloseReason::AuthenticationTimeout
+        } else if is_stuck {
+            CloseReason::RequestTimeout
+        } else if limits.idle > Duration::ZERO && self.exchange.is_idle() && now.since(self.heard) > limits.idle {
+            CloseReason::Idle
+        } else {
+            if self.input.is_empty() && now.since(self.heard) > QUIET {
+                // A silent connection keeps no buffer.
+                self.input = BytesMut::new();
+                self.input_allocated = 0;
+            }
+            return;
+        };
+        self.exchange.close = match reason {
+            CloseReason::OutputFull => Close::Now(reason),
+            _ if self.owes_nothing() => Close::Now(reason),
+            // What was executed is answered first.
+            _ => Close::AfterOutput,
+        };
+    }
+
+    /// The connection waits for its last answers to be taken: as long as the client takes any.
+    fn watch_last_answers(&mut self, now: Instant) {
+        let taken = self.exchange.output.written();
+        self.stalled_since = match self.stalled_since {
+            Some((since, before)) if before == taken && self.exchange.is_idle() => Some((since, before)),
+            Some(_) | None => Some((now, taken)),
+        };
+        if self.stalled_since.is_some_and(|(since, _)| now.since(since) > self.exchange.limits().patience) {
+            self.exchange.close = Close::Now(CloseReason::OutputFull);
+        }
+    }
+
+    /// Whether nothing of what was taken is left to answer or to write.
+    pub fn owes_nothing(&self) -> bool {
+        self.exchange.is_idle() && self.exchange.output.is_empty()
+    }
+
+    fn bounds(&self) -> Bounds {
+        let SessionLimits { frame_bytes_max, args_max, .. } = self.exchange.limits();
+        if self.exchange.client.is_authenticated {
+            return Bounds { frame_bytes_max, args_max, skip_bytes_max: SessionLimits::SKIP_BYTES_MAX };
+        }
+        Bounds {
+            frame_bytes_max: frame_bytes_max.min(SessionLimits::FRAME_BYTES_MAX_STRANGER),
+            args_max: args_max.min(SessionLimits::ARGS_MAX_STRANGER),
+            skip_bytes_max: 0,
+        }
+    }
+
+    /// The answer to a request that was passed over.
+    fn refuse_long(&mut self) {
+        self.exchange.client.begin_request();
+        let bytes_max = self.exchange.limits().frame_bytes_max;
+        self.exchange.error(format_args!(
+            "ERR the request is too long, at most {bytes_max} bytes are taken here; nothing was executed"
+        ));
+    }
+
+    fn refuse_stream(&mut self, malformed: Malformed) {
+        self.exchange.error(format_args!("ERR {malformed}"));
+        self.exchange.close = Close::AfterOutput;
+    }
+
+    /// Whether a request may be taken now.
+    fn has_room(&mut self, command: Option<&Command>, request: &Request<'_>) -> bool {
+        let Some(command) = command else { return self.exchange.has_room(false) };
+        match command.action {
+            // What changes the connection comes after all that came before.
+            Action::Connection(_) | Action::Greeting(_) => self.exchange.has_room(true),
+            Action::Answer(_) => self.exchange.has_room(false),
+            Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) => {
+                let Some(access) = command.access(request).filter(|_| command.takes(request.len())) else {
+                    // It will be answered with what is wrong with it.
+                    return self.exchange.has_room(false);
+                };
+                let keys = command.key_places(request.len()).map(|place| request.arg(place));
+                self.exchange.has_room_for(access, keys, request)
+            }
+        }
+    }
+}
+
+fn execute(exchange: &mut Exchange, turn: &mut Turn<'_>, command: Option<&'static Command>, request: &Request<'_>) {
+    if request.is_empty() {
+        return;
+    }
+    exchange.client.begin_request();
+    let is_greeting = command.is_some_and(|command| matches!(command.action, Action::Greeting(_)));
+    if !exchange.client.is_authenticated && !is_greeting {
+        return exchange.error("NOAUTH Authentication required.");
+    }
+    let concerns_transaction = exchange.client.is_in_refused_transaction || command.is_none();
+    if concerns_transaction && transaction::refuse(exchange, request.arg(0)) {
+        return;
+    }
+    let Some(command) = command else { return unknown_command(exchange, request.arg(0)) };
+    if !command.takes(request.len()) {
+        return exchange.error(format_args!("ERR wrong number of arguments for '{}' command", command.name));
+    }
+    match command.action {
+        Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) => {
+            if let Err(text) = handle(exchange, turn, request) {
+                exchange.error(text);
+            }
+        }
+        Action::Answer(handle) | Action::Connection(handle) | Action::Greeting(handle) => {
+            handle(exchange, turn, request);
+        }
+    }
+}
+
+fn unknown_command(exchange: &mut Exchange, name: &[u8]) {
+    let shown = name[..name.len().min(64)].escape_ascii();
+    match unsupported::instead_of(name) {
+        Some(hint) => exchange.error(format_args!("ERR '{shown}' is not supported: {hint}")),
+        None => exchange.error(format_args!("ERR unknown command '{shown}'")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! Writing every key once before anything is measured: a read that finds nothing is answered sooner than one that does.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+
+use super::Bench;
+use super::workload::{key, name, value};
+use crate::cli::console::{Console, Progress};
+use crate::cli::error_reply::{authenticate, exit_of};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
+use crate::cli::units::{grouped, show};
+use quorate_server::client::{Connection, Reply, Verb};
+
+/// Connections that write at once.
+const WRITERS: u32 = 16;
+/// Requests of one connection on the way at once, and their bytes.
+const BATCH: usize = 64;
+const BATCH_BYTES: usize = 1 << 20;
+/// So long without a written batch is too long.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Writes all keys that the bench may read, and tells the recorder, if there is one.
+pub(super) async fn fill(
+    bench: &Bench,
+    password: Option<&[u8]>,
+    recorder: &RefCell<Option<Recorder>>,
+    console: &Console,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let progress = RefCell::new(console.progress(bench.keys, "keys written"));
+    let written = Cell::new(0);
+    let writer = |number| Writer {
+        bench,
+        password,
+        recorder,
+        progress: &progress,
+        written: &written,
+        client: bench.clients + number,
+        lanes: (0..BATCH).map(|lane| Names::new(format!("c{}/{lane}", bench.clients + number))).collect(),
+        values: 0,
+        connection: None,
+    };
+    try_join_all((0..WRITERS).map(|number| writer(number).write_share(number))).await?;
+    progress.into_inner().end();
+    console.note(format_args!("{} keys written in {}", grouped(bench.keys), show(started.elapsed())));
+    Ok(())
+}
+
+/// One connection that writes its share of the keys.
+struct Writer<'a> {
+    bench: &'a Bench,
+    password: Option<&'a [u8]>,
+    recorder: &'a RefCell<Option<Recorder>>,
+    progress: &'a RefCell<Progress>,
+    written: &'a Cell<u64>,
+    /// What its values are signed with.
+    client: u32,
+    lanes: Vec<Names>,
+    values: u64,
+    connection: Option<Connection>,
+}
+
+impl Writer<'_> {
+    async fn write_share(mut self, number: u32) -> Result<(), Failure> {
+        let batch_max = (BATCH_BYTES / self.bench.size as usize).clamp(1, BATCH);
+        let share: Vec<u64> = (u64::from(number)..self.bench.keys).step_by(WRITERS as usize).collect();
+        for batch in share.chunks(batch_max) {
+            let deadline = Instant::now() + PATIENCE;
+            while let Err(why) = self.write(batch).await? {
+                let exit = exit_of(&why);
+                if exit != Exit::Temporary || Instant::now() > deadline {
+                    let error = anyhow::anyhow!("the keys that are to be read cannot be written: {why}");
+                    return Err(Failure { exit, error });
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            self.written.set(self.written.get() + batch.len() as u64);
+            self.progress.borrow_mut().at(self.written.get(), String::new);
+        }
+        Ok(())
+    }
+
+    /// Writes these keys; the inner error says why not all of them were.
+    async fn write(&mut self, numbers: &[u64]) -> Result<Result<(), String>, Failure> {
+        let address = &self.bench.addr[self.client as usize % self.bench.addr.len()];
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => match Connection::open(address, PATIENCE).await {
+                Ok(mut connection) => {
+                    if let Some(password) = self.password {
+                        authenticate(&mut connection, password, PATIENCE).await?;
+                    }
+                    connection
+                }
+                Err(error) => return Ok(Err(format!("{address}: {error}"))),
+            },
+        };
+        let invoked_us = self.recorder.borrow().as_ref().map_or(0, Recorder::now_us);
+        let names: Vec<String> = numbers
+            .iter()
+            .map(|number| {
+                self.values += 1;
+                let name = name(self.client, self.values);
+                let written = value(&name, self.bench.size as usize);
+                connection.push(&[b"SET", key(&self.bench.prefix, *number).as_bytes(), &written]);
+                name
+            })
+            .collect();
+        let (mut is_broken, mut trouble) = (connection.flush().await.is_err(), None);
+        for (lane, (number, name)) in numbers.iter().zip(&names).enumerate() {
+            let reply = if is_broken { None } else { tokio::time::timeout(PATIENCE, connection.read()).await.ok() };
+            let why = match reply {
+                Some(Ok(Reply::Error(words))) => Some(words),
+                Some(Ok(_)) => None,
+                Some(Err(_)) | None => {
+                    is_broken = true;
+                    Some(format!("{address} does not answer"))
+                }
+            };
+            self.record(lane, *number, name, invoked_us, why.is_none());
+            trouble = trouble.or(why);
+        }
+        self.connection = Some(connection).filter(|_| !is_broken);
+        Ok(trouble.map_or(Ok(()), Err))
+    }
+
+    fn record(&mut self, lane: usize, number: u64, value: &str, invoked_us: u64, is_written: bool) {
+        if let Some(recorder) = &mut *self.recorder.borrow_mut() {
+            recorder.add(&Operation {
+                client: self.lanes[lane].current(),
+                verb: Verb::Put,
+                key: &key(&self.bench.prefix, number),
+                expected: None,
+                value: Some(value.as_bytes()),
+                invoked_us,
+                returned_us: recorder.now_us(),
+                ending: if is_written { Ending::Ok } else { Ending::Unknown },
+                version: None,
+                via: None,
+                level: None,
+            });
+        }
+        if !is_written {
+            self.lanes[lane].renew();
+        }
+    }
+}

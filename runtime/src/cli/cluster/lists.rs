@@ -1,0 +1,175 @@
+//! `quorate cluster members`, `ring` and `events`: lists of what the nodes know.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::super::http;
+use super::query::Admins;
+use super::replica_status::{number, word};
+use crate::cli::console::{Console, Format, ResultFile};
+use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+
+/// List the members, where they are reached, and what they keep
+///
+/// Voters decide who comes and goes; most of them have to be there for that, and one of them leads. Nodes that ask to be let in
+/// stand at the end.
+#[derive(Args, Debug)]
+pub(crate) struct Members {
+    #[command(flatten)]
+    admins: Admins,
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+/// Show who keeps which partitions
+///
+/// Whoever stands first is asked first. Partitions with the same members in the same order are one line.
+#[derive(Args, Debug)]
+pub(crate) struct Ring {
+    #[command(flatten)]
+    admins: Admins,
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+/// Show what has happened of late: the newest lines of every node's log, as one
+///
+/// Each node keeps 100; frequent events give way to rare ones. Keys and values are never logged.
+#[derive(Args, Debug)]
+pub(crate) struct Events {
+    /// Only events whose names begin so, such as cluster or peer.down
+    #[arg(long, value_name = "NAME")]
+    of: Option<String>,
+    #[command(flatten)]
+    admins: Admins,
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+/// Columns as wide as they need.
+fn table(rows: &[Vec<String>]) -> String {
+    let columns = rows.first().map_or(0, Vec::len);
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+impl Members {
+    pub(crate) fn run(&self, console: &Console) -> Ended {
+        let report = self.admins.report()?;
+        let newcomers = report.value["newcomers"].as_array().cloned().unwrap_or_default();
+        let shown = match console.format {
+            Format::Text => {
+                let heads = ["NODE", "STATE", "PEERS AT", "CLIENTS AT", "REGION", "PARTITIONS", "ROLE"];
+                let mut rows = vec![heads.map(str::to_owned).to_vec()];
+                let leads = |name: &str| report.members().iter().any(|member| member["node"]["leader"] == name);
+                let row = |member: &Value, state: &str, partitions: String| {
+                    let text = |key: &str| word(member, key).to_owned();
+                    let role = match member["votes"] == true {
+                        true if leads(word(member, "name")) => "leader",
+                        true => "voter",
+                        false => "",
+                    };
+                    let (name, peer, client, region) = (text("name"), text("peer"), text("client"), text("region"));
+                    vec![name, state.to_owned(), peer, client, region, partitions, role.to_owned()]
+                };
+                rows.extend(report.members().iter().map(|member| {
+                    let state = if member["leaving"] == true { "leaving" } else { word(member, "state") };
+                    row(member, state, number(member, "partitions").to_string())
+                }));
+                rows.extend(newcomers.iter().map(|card| row(card, "asks to be let in", "-".to_owned())));
+                table(&rows)
+            }
+            Format::Json | Format::Jsonl => {
+                let members = report.members().iter().map(|member| {
+                    let mut member = member.clone();
+                    member.as_object_mut().map(|member| member.remove("node"));
+                    member
+                });
+                let document = json!({
+                    "schema": "quorate.members/1", "epoch": report.value["epoch"], "members": members.collect::<Vec<_>>(),
+                    "newcomers": newcomers,
+                });
+                format!("{document}\n")
+            }
+        };
+        console.print(&self.file, &shown)?;
+        Ok(Exit::Ok)
+    }
+}
+
+impl Ring {
+    pub(crate) fn run(&self, console: &Console) -> Ended {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
+        let ring: Value = runtime.block_on(self.ask())?;
+        let shown = match console.format {
+            Format::Text => {
+                let homes: Vec<String> = ring["homes"].as_array().into_iter().flatten().map(names).collect();
+                let mut rows = vec![vec!["PARTITIONS".to_owned(), "KEPT BY".to_owned()]];
+                let mut first = 0;
+                for at in 1..=homes.len() {
+                    if homes.get(at) != homes.get(first) {
+                        let range = if at - first == 1 { first.to_string() } else { format!("{first}-{}", at - 1) };
+                        rows.push(vec![range, homes[first].clone()]);
+                        first = at;
+                    }
+                }
+                format!("{}epoch {}\n", table(&rows), number(&ring, "epoch"))
+            }
+            Format::Json | Format::Jsonl => format!("{ring}\n"),
+        };
+        console.print(&self.file, &shown)?;
+        Ok(Exit::Ok)
+    }
+
+    /// The first node that answers.
+    async fn ask(&self) -> Result<Value, Failure> {
+        let token = self.admins.token()?;
+        let mut told = Vec::new();
+        for address in &self.admins.admin {
+            match http::get(address, "/v1/ring", token.as_deref(), self.admins.timeout).await {
+                Ok(answer) if answer.code == 200 => return serde_json::from_slice(&answer.body).or_exit(Exit::Io),
+                Ok(answer) => told.push(format!("{address}: {}", String::from_utf8_lossy(&answer.body).trim_end())),
+                Err(error) => told.push(format!("{address}: {error}")),
+            }
+        }
+        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node answers; {}", told.join("; ")) })
+    }
+}
+
+fn names(homes: &Value) -> String {
+    homes.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+}
+
+impl Events {
+    pub(crate) fn run(&self, console: &Console) -> Ended {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
+        let reports = runtime.block_on(self.admins.ask_all())?;
+        let mut events: Vec<Value> = Vec::new();
+        for report in &reports {
+            for line in report.value["log"].as_array().into_iter().flatten() {
+                if self.of.as_ref().is_none_or(|of| word(line, "event").starts_with(of)) {
+                    let mut line = line.clone();
+                    line["node"] = report.text("seen_by").into();
+                    events.push(line);
+                }
+            }
+        }
+        events.sort_by(|a, b| word(a, "time").cmp(word(b, "time")));
+        let shown: String = match console.format {
+            Format::Text => {
+                let row =
+                    |line: &Value| ["time", "node", "event", "text"].map(|key| word(line, key).to_owned()).to_vec();
+                table(&events.iter().map(row).collect::<Vec<_>>())
+            }
+            Format::Json => format!("{}\n", json!({ "schema": "quorate.events/1", "events": events })),
+            Format::Jsonl => events.iter().map(|line| format!("{line}\n")).collect(),
+        };
+        console.print(&self.file, &shown)?;
+        Ok(Exit::Ok)
+    }
+}

@@ -1,0 +1,225 @@
+//! `quorate config new`: the files that a cluster begins with.
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use quorate_server::config::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};
+use serde_json::json;
+
+use crate::cli::console::{Console, Format, ResultFile};
+use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::Files;
+
+/// Write the configuration of a new cluster
+#[derive(Args, Debug)]
+pub(crate) struct Config {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    New(New),
+}
+
+/// Write one configuration file for each member of a new cluster, ready to run
+///
+/// Where members are reached from other machines, a password for clients, a token for the status page and a secret of the
+/// members are written too: each machine gets these files beside its own.
+#[derive(Args, Debug)]
+struct New {
+    /// Every member by its name and the address that the others reach it at; names may be left out
+    #[arg(long, required = true, value_delimiter = ',', value_name = "NAME=HOST")]
+    members: Vec<Member>,
+    /// The cluster's name
+    #[arg(long, default_value = "quorate", value_name = "NAME")]
+    cluster: String,
+    /// The folder to write to
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    out: PathBuf,
+    /// Write over configuration files that are there; a password and a token are kept
+    #[arg(long)]
+    force: bool,
+}
+
+/// `n1=10.0.0.1`, or an address alone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Member {
+    name: Option<String>,
+    host: String,
+}
+
+impl FromStr for Member {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, host) = text.split_once('=').map_or((None, text), |(name, host)| (Some(name.to_owned()), host));
+        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        if host.is_empty() || name.as_ref().is_some_and(String::is_empty) {
+            return Err("write a name and an address, such as n1=10.0.0.1".to_owned());
+        }
+        // An IPv6 address has more than one colon.
+        if bare.contains(':') && bare.parse::<std::net::Ipv6Addr>().is_err() {
+            return Err(
+                "write the address without a port; ports stand in the files and can be changed there".to_owned()
+            );
+        }
+        Ok(Member { name, host: bare.to_owned() })
+    }
+}
+
+impl Config {
+    pub(crate) fn run(self, console: &Console) -> Ended {
+        match self.action {
+            Action::New(new) => new.run(console),
+        }
+    }
+}
+
+impl New {
+    fn run(self, console: &Console) -> Ended {
+        let named = (1..).zip(&self.members).map(|(number, member)| {
+            let name = member.name.clone().unwrap_or_else(|| format!("n{number}"));
+            (name, member.host.clone())
+        });
+        let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
+            .map_err(|problems| Failure::usage(format!("no such cluster can be: {problems}")))?;
+        let path = |name: &str| self.place(&format!("{name}.toml"));
+        let there: Vec<String> = cluster
+            .members()
+            .map(|(name, _)| path(name))
+            .filter(|path| !self.force && path.exists())
+            .map(|path| path.display().to_string())
+            .collect();
+        if !there.is_empty() {
+            let there = there.join(", ");
+            return Err(Failure::usage(format!(
+                "{there}: there already, and nothing was written; --force writes over it, --out DIR writes elsewhere"
+            )));
+        }
+        let secrets = if cluster.needs_secrets() { &SECRETS[..] } else { &[] };
+        Files::default()
+            .writes("--out", secrets.iter().map(|(file, _)| self.place(file)))
+            .writes("--out", cluster.members().map(|(name, _)| path(name)))
+            .check()?;
+        std::fs::create_dir_all(&self.out).with_context(|| self.out.display().to_string()).or_exit(Exit::Io)?;
+        let mut written = Vec::new();
+        for (file, what) in secrets {
+            let is_new = write_secret(&self.place(file)).or_exit(Exit::Io)?;
+            written.push((self.place(file), if is_new { "new: " } else { "kept: " }, *what));
+        }
+        for (at, (name, _)) in cluster.members().enumerate() {
+            write(&path(name), &cluster.file(at), self.force).or_exit(Exit::Io)?;
+        }
+        let text = match console.format {
+            Format::Text => self.told(&cluster, &written),
+            Format::Json | Format::Jsonl => {
+                let files: Vec<_> = cluster
+                    .members()
+                    .map(|(name, host)| json!({ "member": name, "host": host, "file": path(name) }))
+                    .collect();
+                let secrets: Vec<_> = written.iter().map(|(file, ..)| file).collect();
+                format!("{}\n", json!({ "schema": "quorate.config/1", "files": files, "secrets": secrets }))
+            }
+        };
+        console.print(&ResultFile::default(), &text)?;
+        Ok(Exit::Ok)
+    }
+
+    /// Where a file is written, as a person would type it.
+    fn place(&self, file: &str) -> PathBuf {
+        if self.out == Path::new(".") { PathBuf::from(file) } else { self.out.join(file) }
+    }
+
+    /// What was written, and what to do with it.
+    fn told(&self, cluster: &NewCluster, secrets: &[(PathBuf, &str, &str)]) -> String {
+        let tolerated = match cluster.failures_tolerated() {
+            0 => "none may fail".to_owned(),
+            failures => format!("any {failures} may fail"),
+        };
+        let count = cluster.members().count();
+        let members = if count == 1 { "1 member".to_owned() } else { format!("{count} members") };
+        let mut lines = vec![format!("cluster {}: {members}, {tolerated}", self.cluster)];
+        for (name, host) in cluster.members() {
+            lines.push(format!("  {}  for {host}", self.place(&format!("{name}.toml")).display()));
+        }
+        for (file, state, what) in secrets {
+            lines.push(format!("  {}  {state}{what}", file.display()));
+        }
+        if !secrets.is_empty() {
+            lines.push("each machine gets its own file and both secrets, in one folder".to_owned());
+        }
+        let (first, _) = cluster.members().next().expect("a cluster has members");
+        let serve = format!("quorate serve --config {}", self.place(&format!("{first}.toml")).display());
+        lines.push(format!("first start, every member with its own file:  {serve} --set cluster.bootstrap=true"));
+        lines.push(format!("every later start:  {serve}"));
+        lines.join("\n") + "\n"
+    }
+}
+
+fn write(path: &Path, text: &str, is_forced: bool) -> anyhow::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true);
+    // What has come there since it was looked for is not written over either.
+    if is_forced {
+        options.create(true).truncate(true)
+    } else {
+        options.create_new(true)
+    };
+    let written = options.open(path).and_then(|mut file| file.write_all(text.as_bytes()));
+    written.with_context(|| path.display().to_string())
+}
+
+/// What is written where other machines reach a member.
+const SECRETS: [(&str, &str); 3] = [
+    (PASSWORD_FILE, "the password of all clients"),
+    (TOKEN_FILE, "opens the status page to other machines"),
+    (SECRET_FILE, "what members share, and nobody else"),
+];
+
+/// Letters of a secret: nobody takes one for another.
+const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// 160 bits.
+const SECRET_LETTERS: usize = 32;
+
+/// Writes a new secret for its owner only. False where there is one: somebody may know it.
+fn write_secret(path: &Path) -> anyhow::Result<bool> {
+    use std::os::unix::fs::OpenOptionsExt;
+    let mut drawn = [0; SECRET_LETTERS];
+    getrandom::fill(&mut drawn).context("the system gives no random numbers")?;
+    let secret = drawn.map(|byte| char::from(LETTERS[usize::from(byte) % LETTERS.len()]));
+    let line: String = secret.into_iter().chain(['\n']).collect();
+    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+        opened => {
+            let written = opened.and_then(|mut file| file.write_all(line.as_bytes()));
+            written.with_context(|| path.display().to_string()).map(|()| true)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_read_as_people_write_them() {
+        let member = |name: Option<&str>, host: &str| Member { name: name.map(str::to_owned), host: host.to_owned() };
+        for (text, expected) in [
+            ("n1=10.0.0.1", Some(member(Some("n1"), "10.0.0.1"))),
+            ("10.0.0.1", Some(member(None, "10.0.0.1"))),
+            ("db=db1.example.com", Some(member(Some("db"), "db1.example.com"))),
+            ("n3=[fe80::3]", Some(member(Some("n3"), "fe80::3"))),
+            ("n3=fe80::3", Some(member(Some("n3"), "fe80::3"))),
+            ("n1=10.0.0.1:6379", None),
+            ("n1=", None),
+            ("=10.0.0.1", None),
+            ("", None),
+        ] {
+            assert_eq!(text.parse::<Member>().ok(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! `quorate keys`: lists the keys of a cluster, one per line.
+//!
+//! Every member scans its own replicas and the results are merged, so a key that one replica has missed comes from another.
+//! A write is on at least W replicas, so the listing is complete while fewer than W members fail. It is not if partitions
+//! move meanwhile, so a change of the epoch fails it too.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use anyhow::anyhow;
+use clap::Args;
+use serde_json::json;
+
+use super::error_reply::exit_of;
+use super::kv::Nodes;
+use crate::cli::console::{Console, Format, ResultFile, finish};
+use crate::cli::exit::{Ended, Exit, Failure};
+use quorate_server::client::{Reply, text_or_base64, word};
+
+/// List the keys of the cluster, one per line, in no order
+///
+/// Exits with 75 if keys may be missing from the output: too many members are down or still rebuilding, or the cluster's
+/// configuration changed meanwhile. A key that was just deleted is listed until every replica has the delete.
+#[derive(Args, Debug)]
+pub(crate) struct Keys {
+    /// Only keys that fit: * stands for anything, ? for one letter, [ab] for one of these
+    #[arg(default_value = "*")]
+    pattern: String,
+    #[command(flatten)]
+    nodes: Nodes,
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+/// The scan of one member.
+struct Scan {
+    name: String,
+    node: Nodes,
+    /// Where to continue; `None` once the scan is complete.
+    cursor: Option<u64>,
+}
+
+/// The members that could not be scanned, and how many of them the listing can do without.
+struct Skipped {
+    reasons: Vec<String>,
+    tolerated: usize,
+}
+
+impl Keys {
+    pub(crate) fn run(&self, console: &Console) -> Ended {
+        let mut out = console.result(&self.file)?;
+        let mut all = Vec::new();
+        self.list(|key| match console.format {
+            Format::Text => finish(writeln!(out, "{}", line(key))),
+            Format::Jsonl => finish(writeln!(out, "{}", text_or_base64(key))),
+            Format::Json => {
+                all.push(text_or_base64(key));
+                Ok(())
+            }
+        })?;
+        if console.format == Format::Json {
+            finish(writeln!(out, "{}", json!({ "schema": "quorate.keys/1", "keys": all })))?;
+        }
+        finish(out.flush())?;
+        Ok(Exit::Ok)
+    }
+
+    /// Calls `emit` once for each key.
+    fn list(&self, mut emit: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
+        let overview = call(&self.nodes, &[b"Q.CLUSTER"])?;
+        let (Some(Reply::Array(members)), Some(epoch)) = (field(&overview, "members"), field(&overview, "epoch"))
+        else {
+            return Err(unexpected("Q.CLUSTER"));
+        };
+        // Release 0.1.0 does not report its write quorum.
+        let write_quorum =
+            if let Some(Reply::Integer(least)) = field(&overview, "write_quorum_min") { *least } else { 1 };
+        let mut skipped = Skipped { reasons: Vec::new(), tolerated: usize::try_from(write_quorum - 1).unwrap_or(0) };
+        let text = |member: &Reply, name: &str| field(member, name).and_then(word).unwrap_or_default();
+        let scan = |member| Scan {
+            name: text(member, "name"),
+            node: self.nodes.at(&text(member, "address")),
+            cursor: Some(0),
+        };
+        let mut scans: Vec<Scan> = members.iter().map(scan).collect();
+        // The scans advance through the partitions together, so a key is remembered only until all have passed its own.
+        let (mut seen, mut passed) = (HashMap::<Vec<u8>, u64>::new(), 0);
+        while let Some((cursor, at)) = scans.iter().enumerate().filter_map(|(at, scan)| Some((scan.cursor?, at))).min()
+        {
+            if partition(cursor) > passed {
+                passed = partition(cursor);
+                seen.retain(|_, last_partition| *last_partition >= passed);
+            }
+            match scans[at].next_page(cursor, &self.pattern) {
+                Ok(keys) => {
+                    let last_partition = scans[at].cursor.map_or(u64::MAX, partition);
+                    for key in keys {
+                        if let Entry::Vacant(unseen) = seen.entry(key) {
+                            emit(unseen.key())?;
+                            unseen.insert(last_partition);
+                        }
+                    }
+                }
+                Err(failure) => skipped.add(&scans.remove(at).name, failure)?,
+            }
+        }
+        for Scan { name, node, .. } in &scans {
+            match call(node, &[b"Q.EPOCH"]) {
+                Ok(now) if now == *epoch => {}
+                Ok(_) => return Err(incomplete("the cluster's configuration changed during the listing")),
+                Err(failure) => skipped.add(name, failure)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Scan {
+    fn next_page(&mut self, cursor: u64, pattern: &str) -> Result<Vec<Vec<u8>>, Failure> {
+        let cursor = cursor.to_string();
+        let reply = call(&self.node, &[b"SCAN", cursor.as_bytes(), b"MATCH", pattern.as_bytes(), b"COUNT", b"1000"])?;
+        let Reply::Array(page) = reply else { return Err(unexpected("SCAN")) };
+        let Ok([next, Reply::Array(keys)]) = <[Reply; 2]>::try_from(page) else { return Err(unexpected("SCAN")) };
+        let next: u64 = word(&next).and_then(|next| next.parse().ok()).ok_or_else(|| unexpected("SCAN"))?;
+        self.cursor = (next != 0).then_some(next);
+        let bytes = |key| if let Reply::BulkString(key) = key { Ok(key) } else { Err(unexpected("SCAN")) };
+        keys.into_iter().map(bytes).collect()
+    }
+}
+
+impl Skipped {
+    fn add(&mut self, member: &str, failure: Failure) -> Result<(), Failure> {
+        if failure.exit == Exit::Permission {
+            return Err(failure);
+        }
+        self.reasons.push(format!("{member}: {}", failure.error));
+        if self.reasons.len() > self.tolerated { Err(incomplete(&self.reasons.join("; "))) } else { Ok(()) }
+    }
+}
+
+/// The high half of a cursor is the position of a partition in the order that all members scan in.
+fn partition(cursor: u64) -> u64 {
+    cursor >> 32
+}
+
+fn call(node: &Nodes, words: &[&[u8]]) -> Result<Reply, Failure> {
+    match node.call(words)? {
+        Reply::Error(words) => Err(Failure { exit: exit_of(&words), error: anyhow!(words) }),
+        reply => Ok(reply),
+    }
+}
+
+/// A field of a RESP2 map, which is an array of names and values.
+fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let Reply::Array(items) = map else { return None };
+    items.chunks_exact(2).find(|pair| word(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
+}
+
+/// A key that takes one line: as it is, or in JSON's words where it has lines of its own or is no text.
+fn line(key: &[u8]) -> String {
+    let plain = std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control));
+    plain.map_or_else(|| text_or_base64(key).to_string(), str::to_owned)
+}
+
+fn incomplete(reason: &str) -> Failure {
+    let error = anyhow!("the listing may be incomplete: {reason}\nRun it again when `quorate cluster status` says OK");
+    Failure { exit: Exit::Temporary, error }
+}
+
+fn unexpected(command: &str) -> Failure {
+    Failure { exit: Exit::Unreachable, error: anyhow!("the reply to {command} is not that of a Quorate node") }
+}

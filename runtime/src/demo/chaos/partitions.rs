@@ -1,0 +1,63 @@
+//! Which links are cut, how, and for how long.
+
+use rand::RngExt;
+
+use super::super::proxy::Flow;
+use super::{Chaos, Kind, Undo, names};
+
+impl Chaos<'_> {
+    pub(super) fn cut(&mut self) {
+        let nodes = self.cluster.nodes.len();
+        let alone = self.rng.random_range(0..nodes);
+        let flow = self.flow();
+        let others: Vec<usize> = (0..nodes).filter(|node| *node != alone).collect();
+        let words = match self.rng.random_range(0..if nodes > 3 { 6 } else { 4 }) {
+            4.. => {
+                // Two sides, neither of which is a single node.
+                let first = self.rng.random_range(0..nodes);
+                let size = self.rng.random_range(2..=nodes - 2);
+                let (left, right): (Vec<_>, Vec<_>) = (0..nodes).partition(|node| (node + first) % nodes < size);
+                self.cluster.links.cut(&left, &right, flow);
+                format!("{} from {}", names(&left), names(&right))
+            }
+            0 => {
+                let other = others[self.rng.random_range(0..others.len())];
+                self.cluster.links.cut(&[alone], &[other], flow);
+                format!("n{}|n{}", alone + 1, other + 1)
+            }
+            1 => {
+                others.iter().for_each(|other| self.cluster.links.set(alone, *other, flow));
+                format!("everything from n{}", alone + 1)
+            }
+            2 => {
+                others.iter().for_each(|other| self.cluster.links.set(*other, alone, flow));
+                format!("everything to n{}", alone + 1)
+            }
+            _ => {
+                self.cluster.links.cut(&[alone], &others, flow);
+                format!("n{} from all", alone + 1)
+            }
+        };
+        self.heal_later(&words, flow, 100);
+    }
+
+    /// Each region in turn, for long enough to see how it fares once it has noticed.
+    pub(super) fn cut_region(&mut self) {
+        let region = self.done.count(Kind::Region) as usize % self.cluster.regions.len();
+        let inside = self.cluster.regions[region].clone();
+        let outside: Vec<usize> = (0..self.cluster.nodes.len()).filter(|node| !inside.contains(node)).collect();
+        let flow = self.flow();
+        self.cluster.links.cut(&inside, &outside, flow);
+        self.heal_later(&format!("region{} ({}) from all", region + 1, names(&inside)), flow, 2_000);
+    }
+
+    fn flow(&mut self) -> Flow {
+        if self.rng.random_range(0..3) == 0 { Flow::Severed } else { Flow::Stalled }
+    }
+
+    fn heal_later(&mut self, words: &str, flow: Flow, after_ms_min: u64) {
+        let time = self.between(after_ms_min, 3_000);
+        (self.said)(&format!("cut {words} ({flow:?}) for {} ms", time.as_millis()));
+        self.undo_in(time, Undo::Heal);
+    }
+}

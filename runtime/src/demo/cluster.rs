@@ -1,0 +1,393 @@
+//! The processes of a demo: `quorate serve` children of this executable, each with its own ports and its own disk.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use futures::future::try_join_all;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+
+use super::log::{NodeLog, Reading};
+use super::proxy::Links;
+use crate::cli::current_exe;
+use crate::cli::http;
+
+/// What a cluster is made of.
+#[derive(Clone, Debug)]
+pub(super) struct Layout {
+    pub(super) nodes: usize,
+    /// Nodes are in them in turn.
+    pub(super) regions: usize,
+    pub(super) rf: usize,
+    /// R and W of the keyspace without a prefix.
+    pub(super) r: usize,
+    pub(super) w: usize,
+    /// The library that lets the nodes' calendars jump.
+    pub(super) clock: Option<PathBuf>,
+}
+
+impl Layout {
+    /// The region of a node.
+    pub(super) fn region(&self, node: usize) -> String {
+        format!("region{}", node % self.regions + 1)
+    }
+}
+
+/// What a process does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Up,
+    Stopped,
+    Down,
+}
+
+/// One node: where it listens, where it lives, and its process if it has one.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) name: String,
+    pub(super) client: String,
+    pub(super) admin: String,
+    pub(super) folder: PathBuf,
+    pub(super) state: State,
+    /// Its files cannot grow.
+    is_full: bool,
+    child: Option<Child>,
+    log: Option<NodeLog>,
+    clock: Option<PathBuf>,
+}
+
+/// All nodes, and the links between them.
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub(super) nodes: Vec<Node>,
+    pub(super) links: Links,
+    /// The nodes of each region.
+    pub(super) regions: Vec<Vec<usize>>,
+}
+
+/// The ports of one node.
+struct Ports {
+    client: u16,
+    peer: u16,
+    admin: u16,
+}
+
+impl Cluster {
+    /// Takes ports, writes the configuration files and starts the relays; no node runs yet.
+    pub(super) async fn prepare(layout: &Layout, folder: &Path) -> anyhow::Result<Self> {
+        let (ports, held) = free_ports(layout.nodes)?;
+        let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();
+        let links = Links::start(&peers).await.context("the relays between the nodes")?;
+        // Until now nobody else could have them, the relays included.
+        drop(held);
+        let mut nodes = Vec::new();
+        for (me, mine) in ports.iter().enumerate() {
+            let name = format!("n{}", me + 1);
+            let folder = folder.join(&name);
+            fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+            fs::write(folder.join("quorate.toml"), configuration(layout, &ports, me, &links, &folder))?;
+            fs::write(folder.join(CLOCK_FILE), "+0")?;
+            nodes.push(Node {
+                name,
+                client: format!("127.0.0.1:{}", mine.client),
+                admin: format!("127.0.0.1:{}", mine.admin),
+                folder,
+                state: State::Down,
+                is_full: false,
+                child: None,
+                log: None,
+                clock: layout.clock.clone(),
+            });
+        }
+        let regions = (0..layout.regions).map(|first| (first..layout.nodes).step_by(layout.regions).collect());
+        Ok(Cluster { nodes, links, regions: regions.collect() })
+    }
+
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.client.clone()).collect()
+    }
+
+    /// Lets every stopped node go on, starts every node that is down, and opens every link.
+    pub(super) fn heal(&mut self) -> anyhow::Result<()> {
+        self.links.heal();
+        for node in &mut self.nodes {
+            match node.state {
+                State::Up => {}
+                State::Stopped => node.proceed()?,
+                State::Down => node.start()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a majority of the nodes runs and has room, each connected with each.
+    pub(super) fn has_quorum(&self) -> bool {
+        let (nodes, closed) = (self.nodes.len(), self.links.closed());
+        let is_up = |node: usize| self.nodes[node].state == State::Up && !self.nodes[node].is_full;
+        (0_u32..1 << nodes).filter(|set| set.count_ones() as usize > nodes / 2).any(|set| {
+            let has = |node: usize| set & (1 << node) != 0;
+            (0..nodes).filter(|node| has(*node)).all(is_up)
+                && !closed.iter().any(|(from, to, _)| has(*from) && has(*to))
+        })
+    }
+
+    /// How many nodes run and hear a node as it hears them, itself included.
+    pub(super) fn reaches(&self, node: usize) -> usize {
+        self.linked(node).into_iter().filter(|&other| self.nodes[other].state == State::Up).count()
+    }
+
+    /// Whether the nodes of this one's region have links to each other, and to nobody else.
+    pub(super) fn is_region_cut_off(&self, node: usize) -> bool {
+        let region = self.regions.iter().find(|region| region.contains(&node)).expect("every node is in a region");
+        region.iter().all(|&inside| self.linked(inside) == *region)
+    }
+
+    /// The nodes to which a node has a link that is open both ways, itself included.
+    fn linked(&self, node: usize) -> Vec<usize> {
+        let closed = self.links.closed();
+        let is_cut = |other: usize| {
+            closed.iter().any(|&(from, to, _)| (from, to) == (node, other) || (from, to) == (other, node))
+        };
+        (0..self.nodes.len()).filter(|&other| !is_cut(other)).collect()
+    }
+
+    /// Whether every node says so now.
+    pub(super) async fn is_ready(&self) -> bool {
+        for node in &self.nodes {
+            if !is_ready(&node.admin).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Waits until every node says that it is ready. A process that ended by itself is an error, and so is its log.
+    pub(super) async fn ready(&mut self, patience: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + patience;
+        try_join_all(self.nodes.iter_mut().map(|node| node.ready(deadline))).await?;
+        Ok(())
+    }
+}
+
+impl Node {
+    /// Starts the process; on a disk that it has used before, it recovers.
+    pub(super) fn start(&mut self) -> anyhow::Result<()> {
+        assert!(self.child.is_none(), "one process per disk");
+        let executable = current_exe::path().context("the path of this executable")?;
+        let (log, output) = NodeLog::start(&self.folder.join("log"))?;
+        let mut command = Command::new(executable);
+        command.args(["serve", "--config"]).arg(self.folder.join("quorate.toml"));
+        // Ctrl-C is for the demo, which judges first and ends its nodes then; and however it ends, they go with it.
+        command.process_group(0).args(["--ends-with", &std::process::id().to_string()]);
+        if let Some(library) = &self.clock {
+            command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", self.folder.join(CLOCK_FILE));
+            // Looked at each second; and the clock of leases stays what it is.
+            command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        }
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output)
+            .kill_on_drop(true)
+            .spawn()
+            .with_context(|| format!("starting {}", self.name))?;
+        self.log = Some(log);
+        self.child = Some(child);
+        self.state = State::Up;
+        self.is_full = false;
+        Ok(())
+    }
+
+    /// SIGKILL: what was not synced stays with the kernel, what was in memory is gone.
+    pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
+        if let Some(mut child) = self.child.take() {
+            child.kill().await.with_context(|| format!("killing {}", self.name))?;
+        }
+        self.state = State::Down;
+        Ok(())
+    }
+
+    /// SIGTERM, and the end: everything is on the disk and marked as such.
+    pub(super) async fn end(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::TERM)?;
+        if let Some(mut child) = self.child.take() {
+            let ended = tokio::time::timeout(ENDING_PATIENCE, child.wait()).await;
+            ended.with_context(|| format!("{} does not end", self.name))??;
+        }
+        self.state = State::Down;
+        Ok(())
+    }
+
+    /// Its exit status and last words, if the process has ended without having been told to.
+    pub(super) async fn ended(&mut self) -> anyhow::Result<Option<(ExitStatus, String)>> {
+        let Some(child) = &mut self.child else { return Ok(None) };
+        let Some(status) = child.try_wait()? else { return Ok(None) };
+        self.child = None;
+        self.state = State::Down;
+        Ok(Some((status, self.last_words().await)))
+    }
+
+    /// What happens to its output from now on.
+    pub(super) fn read_log(&self, reading: Reading) {
+        if let Some(log) = &self.log {
+            log.set(reading);
+        }
+    }
+
+    /// No file of the process grows beyond so many bytes, or each as it likes.
+    #[cfg(target_os = "linux")]
+    pub(super) fn limit_files(&mut self, bytes_max: Option<u64>) -> anyhow::Result<()> {
+        use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
+        // Ours is where the children's came from.
+        let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
+        let limit = Rlimit { current: bytes_max.or(current), maximum };
+        prlimit(Some(self.process()?), Resource::Fsize, limit).with_context(|| format!("limiting {}", self.name))?;
+        self.is_full = bytes_max.is_some();
+        Ok(())
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn limit_files(&mut self, _: Option<u64>) -> anyhow::Result<()> {
+        anyhow::bail!("only Linux changes the limits of a running process")
+    }
+
+    /// Its calendar is so many seconds off.
+    pub(super) fn move_clock(&self, seconds: i32) -> anyhow::Result<()> {
+        let file = self.folder.join(CLOCK_FILE);
+        fs::write(&file, format!("{seconds:+}")).with_context(|| file.display().to_string())
+    }
+
+    /// Bytes of memory that the process holds, where the system tells.
+    pub(super) fn memory(&self) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id()?)).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+    }
+
+    /// SIGSTOP.
+    pub(super) fn stop(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::STOP)?;
+        self.state = State::Stopped;
+        Ok(())
+    }
+
+    /// SIGCONT.
+    pub(super) fn proceed(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::CONT)?;
+        self.state = State::Up;
+        Ok(())
+    }
+
+    fn process(&self) -> anyhow::Result<Pid> {
+        let number = self.child.as_ref().and_then(Child::id).and_then(|number| i32::try_from(number).ok());
+        number.and_then(Pid::from_raw).with_context(|| format!("{} is not running", self.name))
+    }
+
+    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        kill_process(self.process()?, signal).with_context(|| format!("signalling {}", self.name))
+    }
+
+    /// Waits until the node says that it is ready. A process that has ended meanwhile is started again a few times:
+    /// one of its ports may have been taken for a moment by somebody's outgoing connection.
+    pub(super) async fn ready(&mut self, deadline: Instant) -> anyhow::Result<()> {
+        let mut restarts = 0;
+        loop {
+            if is_ready(&self.admin).await {
+                return Ok(());
+            }
+            if let Some((status, last_words)) = self.ended().await? {
+                anyhow::ensure!(restarts < RESTARTS_MAX, "{} ended by itself ({status}):\n{last_words}", self.name);
+                restarts += 1;
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                self.start()?;
+            }
+            if Instant::now() >= deadline {
+                anyhow::bail!("{} is not ready in time:\n{}", self.name, self.log_tail());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Whether it runs, and says that it stays out since its disk has lost something.
+    pub(super) async fn is_shut_out(&self) -> bool {
+        // Asked all the time: one that is slow to answer is asked again.
+        let patience = Duration::from_millis(50);
+        let says_so = |body: &[u8]| String::from_utf8_lossy(body).contains("stays out: its disk has lost");
+        self.state == State::Up
+            && http::get(&self.admin, "/readyz", None, patience).await.is_ok_and(|answer| says_so(&answer.body))
+    }
+
+    /// The end of the log of a process that has ended.
+    async fn last_words(&mut self) -> String {
+        if let Some(log) = &mut self.log {
+            log.finish().await;
+        }
+        self.log_tail()
+    }
+
+    /// The end of its log so far.
+    fn log_tail(&self) -> String {
+        let text = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+        let lines: Vec<_> = text.lines().collect();
+        lines[lines.len().saturating_sub(12)..].join("\n")
+    }
+}
+
+const RESTARTS_MAX: u32 = 3;
+/// A node answers what it has taken and writes what it holds before it ends.
+const ENDING_PATIENCE: Duration = Duration::from_secs(20);
+/// How far a node's calendar is off, in the words of libfaketime.
+const CLOCK_FILE: &str = "clock";
+
+/// Asks `/readyz` once.
+pub(super) async fn is_ready(admin: &str) -> bool {
+    http::get(admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|answer| answer.code == 200)
+}
+
+/// Ports that nobody uses, found by binding them all at once, and what keeps them free until it is dropped.
+fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
+    let listeners: Vec<TcpListener> =
+        (0..3 * nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>().context("free ports")?;
+    let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
+    let ports: Vec<u16> = ports.collect::<std::io::Result<_>>()?;
+    let ports = ports.chunks(3).map(|ports| Ports { client: ports[0], peer: ports[1], admin: ports[2] });
+    Ok((ports.collect(), listeners))
+}
+
+/// The configuration file of one node. It knows its peers by the relays that lead to them. So little is kept in memory that there
+/// are tables on its disk within minutes, with all that is done to them.
+fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
+    use std::fmt::Write;
+    let Ports { client, peer, admin } = ports[me];
+    let Layout { rf, r, w, .. } = layout;
+    let data = folder.join("data");
+    let mut text = format!(
+        "[node]\nid = \"n{}\"\ndata_dir = {data:?}\n\n\
+         [listen]\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"\nadmin = \"127.0.0.1:{admin}\"\n\n\
+         [cluster]\nname = \"demo\"\npartitions = 64\nrf = {rf}\nbootstrap = true\n\n\
+         [[keyspace]]\nprefix = \"\"\nmode = \"lww\"\nn = {rf}\nr = {r}\nw = {w}\n\n\
+         [[keyspace]]\nprefix = \"lin:\"\nmode = \"register\"\nn = {rf}\n\
+         [[keyspace]]\nprefix = \"cas:\"\nmode = \"chain\"\nn = {rf}\n\
+         [[keyspace]]\nprefix = \"sib:\"\nmode = \"siblings\"\nn = {rf}\nsloppy = true\n\n\
+         [storage]\nmemtable = \"1MiB\"\n",
+        me + 1,
+    );
+    for (other, ports) in ports.iter().enumerate() {
+        let peer = if other == me { peer } else { links.port(me, other) };
+        write!(
+            text,
+            "\n[[member]]\nid = {id}\nname = \"n{id}\"\npeer = \"127.0.0.1:{peer}\"\nclient = \"127.0.0.1:{client}\"\n\
+             admin = \"127.0.0.1:{admin}\"\nregion = \"{region}\"\n",
+            id = other + 1,
+            region = layout.region(other),
+            client = ports.client,
+            admin = ports.admin,
+        )
+        .expect("a string takes all");
+    }
+    text
+}

@@ -1,0 +1,514 @@
+//! `quorate demo`: a whole cluster on this machine, to play with and to break.
+//!
+//! N real processes with real disks, `quorate serve` children of this executable. Their links run through relays of the
+//! demo ([`relay`]), so that they can be cut. Every client operation is recorded; the history is judged at the end, by
+//! the same checker that judges simulated runs. With `--chaos` a seed decides who is killed, stopped and cut off when.
+
+mod availability;
+mod carts;
+mod chaos;
+mod cleanup;
+mod cluster;
+mod load;
+mod local_quorum;
+mod log;
+mod partition_probe;
+mod prompt;
+mod proxy;
+mod repl;
+mod verify;
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use quorate_checker::Verdict;
+use serde_json::json;
+use tokio::sync::watch;
+
+use crate::cli::console::{self, Console, Format, ResultFile, print_line, tell};
+use crate::cli::exit::{Ended, Exit, Failure, OrExit};
+use crate::cli::files::{Files, resolve};
+use crate::cli::history_writer::Recorder;
+use crate::cli::interrupt::interrupted;
+use crate::cli::units::{self, grouped, show};
+use carts::{Carts, Counted};
+use chaos::{Chaos, Kind, Kinds, Until, clock_library};
+use cleanup::Broom;
+use cluster::{Cluster, Layout};
+use load::{Client, Load};
+use local_quorum::Locals;
+use partition_probe::{Behind, Served};
+use proxy::Flow;
+use quorate_server::client::{Answer, Verb};
+use repl::converse;
+use verify::{Judgement, Plain};
+
+/// Run a whole cluster on this machine, break it, and judge what its clients saw
+///
+/// Ctrl-C ends it with the verdict so far; a second one ends it at once. Processes and temporary files go with it, unless
+/// something was found.
+#[derive(Args, Debug)]
+pub(crate) struct Demo {
+    /// How many nodes
+    #[arg(short = 'n', long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
+    nodes: u8,
+    /// Put the nodes into so many regions in turn; levels such as local_quorum count by them
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
+    regions: u8,
+    /// Copies of each key; 3 in each region or as many as there are nodes by default
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
+    rf: Option<u8>,
+    /// Kill, stop, cut off and harm nodes under load
+    #[arg(long)]
+    chaos: bool,
+    /// How long chaos lasts
+    #[arg(long, default_value = "30s", value_parser = units::duration, value_name = "TIME")]
+    time: Duration,
+    /// Chaos lasts until so many kills instead; or until so many faults of each kind, where they come one at a time
+    #[arg(long, requires = "chaos", value_name = "N")]
+    kills: Option<u32>,
+    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (one of several is cut off); or all of these
+    /// that can be had here. Or leader, leader-pause, leader-cut, which strike whoever leads the configuration log:
+    /// these, and kill, pause and cut beside them, come one at a time, and what each costs is measured
+    #[arg(long, default_value = "all", value_name = "LIST")]
+    faults: Kinds,
+    /// What chaos and load are drawn from; printed, random by default
+    #[arg(long, value_name = "SEED")]
+    seed: Option<u64>,
+    /// Operations per second of the clients during chaos
+    #[arg(long, default_value = "500", value_parser = units::count, value_name = "N")]
+    rate: u64,
+    /// How many clients
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "N")]
+    clients: u32,
+    /// Stop at no prompt: end with the verdict
+    #[arg(long)]
+    yes: bool,
+    /// A prepared case instead
+    #[arg(long, value_enum, conflicts_with_all = ["chaos", "kills"], value_name = "NAME")]
+    scenario: Option<Scenario>,
+    /// Where configuration, disks, logs and the history lie; a temporary folder by default
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Keep that folder
+    #[arg(long)]
+    keep: bool,
+    /// Write what every client saw to FILE, for `quorate check`; into the folder by default
+    #[arg(long, value_name = "FILE")]
+    record: Option<PathBuf>,
+    /// Remove DIR once whoever started this process is gone
+    #[arg(long, hide = true, value_name = "DIR")]
+    broom: Option<PathBuf>,
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Scenario {
+    /// R=1 and W=1, judged as if it were linearizable: a violation every time
+    UnsafeQuorum,
+}
+
+/// Nodes must be ready within this long.
+const READY_PATIENCE: Duration = Duration::from_secs(30);
+/// The client that reads every key when everything is over.
+const LAST_READER: &str = "last";
+
+/// What a demo came to.
+struct Outcome {
+    judgement: Judgement,
+    headline: String,
+    /// What single faults have cost, where that was measured.
+    table: String,
+    object: serde_json::Value,
+}
+
+impl Demo {
+    pub(crate) fn run(&self, console: &Console) -> Ended {
+        if let Some(folder) = &self.broom {
+            return cleanup::sweep(folder);
+        }
+        let seed = self.seed.unwrap_or_else(rand_seed);
+        let folder = self
+            .dir
+            .clone()
+            .unwrap_or_else(|| std::env::temp_dir().join(format!("quorate-demo-{}-{seed:x}", std::process::id())));
+        if folder.join("n1").exists() {
+            return Err(Failure::usage(format!("{} holds an earlier demo", folder.display())));
+        }
+        self.check_outputs(&folder)?;
+        std::fs::create_dir_all(&folder).or_exit(Exit::Io)?;
+        // The children are found by absolute paths, wherever they are started.
+        let folder = folder.canonicalize().or_exit(Exit::Io)?;
+        let is_passing = self.dir.is_none() && !self.keep;
+        let broom = is_passing.then(|| Broom::start(&folder)).transpose().or_exit(Exit::Io)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
+        let tasks = tokio::task::LocalSet::new();
+        let (stopped, stop) = watch::channel(None);
+        let ended = tasks.block_on(&runtime, async {
+            let second = async {
+                let exit = interrupted().await;
+                stopped.send_replace(Some(exit));
+                console.note("\nending with the verdict; once more ends it at once");
+                interrupted().await
+            };
+            tokio::select! {
+                ended = self.play(console, &folder, seed, Stop(stop)) => ended,
+                exit = second => Ok((None, exit)),
+            }
+        });
+        let failed = !matches!(ended, Ok((_, Exit::Ok | Exit::Interrupted | Exit::Terminated)));
+        let is_expected = self.scenario.is_some() && matches!(ended, Ok((_, Exit::Violation)));
+        if self.keep || (failed && !is_expected) {
+            broom.map_or(Ok(()), Broom::leave).or_exit(Exit::Io)?;
+            console.note(format!("kept: {}", folder.display()));
+        } else if self.dir.is_none() {
+            std::fs::remove_dir_all(&folder).or_exit(Exit::Io)?;
+        }
+        let (outcome, exit) = ended?;
+        if let Some(outcome) = outcome {
+            self.print(console, &outcome)?;
+        }
+        Ok(exit)
+    }
+
+    fn history_file(&self, folder: &Path) -> PathBuf {
+        self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"))
+    }
+
+    /// Refuses outputs that would overwrite each other, or the configuration, log or data of a node.
+    fn check_outputs(&self, folder: &Path) -> Result<(), Failure> {
+        for node_folder in (1..=self.nodes).map(|node| resolve(&folder.join(format!("n{node}")))) {
+            let mut outputs = self.record.iter().chain(&self.file.output);
+            if let Some(output) = outputs.find(|output| resolve(output).starts_with(&node_folder)) {
+                return Err(Failure::usage(format!(
+                    "the output {} is inside the node folder {}; nothing was written; choose another path",
+                    output.display(),
+                    node_folder.display()
+                )));
+            }
+        }
+        Files::default().writes("--record", [self.history_file(folder)]).writes("--output", &self.file.output).check()
+    }
+
+    fn print(&self, console: &Console, outcome: &Outcome) -> Result<(), Failure> {
+        let Outcome { judgement, headline, table, object } = outcome;
+        let text = match console.format {
+            Format::Json | Format::Jsonl => format!("{object}\n"),
+            Format::Text => {
+                let mut text: String = judgement.findings.iter().map(|finding| format!("{finding}\n")).collect();
+                text += table;
+                text += &console.verdict(headline);
+                text + "\n"
+            }
+        };
+        console.print(&self.file, &text)
+    }
+
+    async fn play(
+        &self,
+        console: &Console,
+        folder: &Path,
+        seed: u64,
+        mut stop: Stop,
+    ) -> Result<(Option<Outcome>, Exit), Failure> {
+        let (layout, kinds) = self.plan(console)?;
+        let Layout { nodes, regions, rf, .. } = layout;
+        let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
+        cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
+        tokio::select! {
+            ready = cluster.ready(READY_PATIENCE) => ready.or_exit(Exit::Unreachable)?,
+            exit = stop.wait() => return Ok((None, exit)),
+        }
+        let history = self.history_file(folder);
+        let recorder = Recorder::new(console::create(&history)?);
+        let load = Load::new(recorder, cluster.addresses());
+        let mut facts = Facts { seed, started: Instant::now(), chaos: None, carts: None, locals: None };
+        introduce(console, &cluster, &layout);
+        if self.scenario == Some(Scenario::UnsafeQuorum) {
+            unsafe_quorum(console, &cluster, &load).await?;
+            let outcome = facts.judge(&load, &history, Plain::Linearizable, None)?;
+            return Ok((Some(outcome.0), outcome.1));
+        }
+        load.start(self.clients, kinds.take_turns(), seed);
+        let carts = self.chaos.then(|| Carts::open(cluster.addresses(), layout.w, seed));
+        if self.chaos {
+            // With fewer copies some region has none of a key.
+            let locals = (regions > 1 && rf >= regions).then(|| Locals::open(cluster.addresses()));
+            let behind = carts.iter().map(|carts| &carts.behind).chain(locals.iter().map(|locals| &locals.behind));
+            let behind: Vec<&Behind> = behind.collect();
+            load.set_rate(self.rate.max(1));
+            facts.chaos = Some(
+                self.break_things(console, &mut cluster, (&load, &behind), (kinds, seed), &stop)
+                    .await
+                    .or_exit(Exit::Bug)?,
+            );
+            load.set_rate(0);
+            if let Some(locals) = &locals {
+                facts.locals = Some(locals.close().await);
+            }
+        }
+        if !self.yes && stop.exit().is_none() {
+            tokio::select! {
+                talked = converse(console, &mut cluster, &load, &history) => talked?,
+                _ = stop.wait() => {}
+            }
+        }
+        load.stop().await;
+        if let Some(carts) = &carts {
+            carts.close().await;
+        }
+        let exit = stop.exit().unwrap_or(Exit::Ok);
+        if load.done().operations == 0 {
+            console.note("no verdict: neither the prompt nor `load` has asked the store for anything");
+            return Ok((None, exit));
+        }
+        cluster.heal().or_exit(Exit::Bug)?;
+        cluster.ready(READY_PATIENCE).await.or_exit(Exit::Bug)?;
+        // A node may refuse what a flipped bit took from it: the others hold it, and are a quorum.
+        let is_harmed = facts.chaos.as_ref().is_some_and(|chaos| chaos.count(Kind::Flip) > 0);
+        let level = if is_harmed { "quorum" } else { "all" };
+        read_everything(&load, nodes, level).await;
+        if let Some(carts) = &carts {
+            facts.carts = Some(carts.count(level, READY_PATIENCE).await);
+        }
+        let (outcome, judged) = facts.judge(&load, &history, Plain::Lww, Some(LAST_READER))?;
+        Ok((Some(outcome), if judged == Exit::Ok { exit } else { judged }))
+    }
+
+    /// The cluster and the faults that the flags ask for.
+    fn plan(&self, console: &Console) -> Result<(Layout, Kinds), Failure> {
+        let nodes = usize::from(self.nodes);
+        let regions = usize::from(self.regions);
+        if !(1..=nodes).contains(&regions) {
+            return Err(Failure::usage(format!("{nodes} nodes make up 1 to {nodes} regions, not {regions}")));
+        }
+        let rf = self.rf.map_or(3 * regions, usize::from).min(nodes);
+        let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
+        let rf = if self.scenario.is_some() { nodes } else { rf };
+        let mut kinds = self.faults.clone();
+        let missing = if self.chaos { kinds.drop_missing() } else { Vec::new() };
+        for (kind, why) in missing {
+            console.note(format!("left out: {} ({why})", kind.counted()));
+        }
+        if kinds.take_turns() && (!self.chaos || nodes < 3) {
+            return Err(Failure::usage(
+                "who leads is struck with --chaos, where others are left to choose: -n 3 or more",
+            ));
+        }
+        if regions == 1 && kinds.iter().eq([Kind::Region]) {
+            return Err(Failure::usage("a region is cut off from others: --regions 2 or more"));
+        }
+        let clock = clock_library().filter(|_| self.chaos && kinds.has(Kind::Clock));
+        Ok((Layout { nodes, regions, rf, r, w, clock }, kinds))
+    }
+
+    async fn break_things(
+        &self,
+        console: &Console,
+        cluster: &mut Cluster,
+        (load, behind): (&Rc<Load>, &[&Behind]),
+        (kinds, seed): (Kinds, u64),
+        stop: &Stop,
+    ) -> anyhow::Result<chaos::Done> {
+        let until = self.kills.map_or(Until::Time(self.time), Until::Kills);
+        let length = self.kills.map_or(self.time.as_secs().max(1), u64::from);
+        let mut progress = console.progress(length, "chaos");
+        let counted = kinds.clone();
+        let started = Instant::now();
+        let said = |line: &str| {
+            if console.verbose > 0 {
+                tell(format_args!("{:>8}  {line}\n", show(started.elapsed())));
+            }
+        };
+        let watched = Rc::clone(load);
+        let done = Chaos::new(cluster, &load.witness, (kinds, seed), &said)
+            .run(
+                until,
+                || stop.exit().is_some(),
+                |done, cluster, faults| {
+                    watched.expect_writes(cluster.has_quorum(), faults);
+                    behind.iter().for_each(|behind| behind.look(cluster, faults));
+                    let kills = u64::from(done.kills(&counted));
+                    let at = if self.kills.is_some() { kills } else { started.elapsed().as_secs() };
+                    progress.at(at.min(length), || {
+                        let load = watched.done();
+                        format!("{}; {} operations, {} unknown", done.words(), load.operations, load.unknown)
+                    });
+                },
+            )
+            .await;
+        progress.end();
+        done
+    }
+}
+
+fn rand_seed() -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+    RandomState::new().hash_one(std::process::id()) >> 32
+}
+
+/// Whether somebody wants the verdict now, and how the process ends then.
+struct Stop(watch::Receiver<Option<Exit>>);
+
+impl Stop {
+    fn exit(&self) -> Option<Exit> {
+        *self.0.borrow()
+    }
+
+    async fn wait(&mut self) -> Exit {
+        let exit = self.0.wait_for(Option::is_some).await.expect("whoever listens for signals outlives the play");
+        exit.expect("it was waited for")
+    }
+}
+
+/// The lines to copy.
+fn introduce(console: &Console, cluster: &Cluster, layout: &Layout) {
+    if console.quiet || console.format != Format::Text {
+        return;
+    }
+    print_line(format_args!(
+        "{} nodes, {} copies of each key; keys that begin with lin: or cas: are linearizable",
+        layout.nodes, layout.rf
+    ));
+    for (at, node) in cluster.nodes.iter().enumerate() {
+        let (host, port) = node.client.rsplit_once(':').expect("an address has a port");
+        let region = if layout.regions > 1 { format!("  {}", layout.region(at)) } else { String::new() };
+        print_line(format_args!(
+            "{}{region}  redis-cli -h {host} -p {port}    http://{}/ui/    {}",
+            node.name,
+            node.admin,
+            node.folder.display()
+        ));
+    }
+    print_line(format_args!("all  quorate put lin:greeting hello --addr {}", cluster.addresses().join(",")));
+    if layout.regions > 1 {
+        let side = |is_first: bool| {
+            let inside = (0..layout.nodes).filter(|&node| (node % layout.regions == 0) == is_first);
+            inside.map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(",")
+        };
+        print_line(format_args!("cut off {}: partition {} / {}", layout.region(0), side(true), side(false)));
+    }
+}
+
+/// Two sides of a cut, each content with itself.
+async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) -> Result<(), Failure> {
+    let missing = |what: &str| Failure { exit: Exit::Bug, error: anyhow::anyhow!("{what} was not answered") };
+    let nodes = cluster.nodes.len();
+    if nodes < 2 {
+        return Err(Failure::usage("a link can be cut between two nodes only: -n 2 or more"));
+    }
+    let mut one = Client::named(Rc::clone(load), "one");
+    let mut other = Client::named(Rc::clone(load), "other");
+    let others: Vec<usize> = (1..nodes).collect();
+    for key in ["cart", "stock"] {
+        one.operation(Verb::Put, key, 0, Some("all")).await.ok_or_else(|| missing("the first write"))?;
+    }
+    cluster.links.cut(&[0], &others, Flow::Stalled);
+    console.note("cut: n1 from all others");
+    other.operation(Verb::Put, "cart", 1, None).await.ok_or_else(|| missing("a write beyond the cut"))?;
+    one.operation(Verb::Get, "cart", 0, None).await.ok_or_else(|| missing("a read on this side"))?;
+    one.operation(Verb::Put, "stock", 0, None).await.ok_or_else(|| missing("a write on this side"))?;
+    other.operation(Verb::Get, "stock", 1, None).await.ok_or_else(|| missing("a read beyond the cut"))?;
+    cluster.links.heal();
+    Ok(())
+}
+
+/// Reads every key, after everything: at that level where it can be chosen.
+async fn read_everything(load: &Rc<Load>, nodes: usize, level: &str) {
+    let mut reader = Client::named(Rc::clone(load), LAST_READER);
+    let deadline = Instant::now() + READY_PATIENCE;
+    for (at, key) in load.keys().into_iter().enumerate() {
+        let level = (!verify::is_linearizable(&key)).then_some(level);
+        loop {
+            let answered = reader.operation(Verb::Get, &key, at % nodes, level).await;
+            if answered.is_some_and(|answered| !matches!(answered.answer, Answer::Failed(_)))
+                || Instant::now() > deadline
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// What the verdict line tells beside the verdict.
+struct Facts {
+    seed: u64,
+    started: Instant,
+    chaos: Option<chaos::Done>,
+    carts: Option<Counted>,
+    /// Requests at a local level in regions that were cut off.
+    locals: Option<Served>,
+}
+
+impl Facts {
+    fn judge(&self, load: &Load, file: &Path, plain: Plain, reader: Option<&str>) -> Result<(Outcome, Exit), Failure> {
+        load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
+        let mut judgement = verify::judge(file, plain, reader).or_exit(Exit::Io)?;
+        judgement.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
+        judgement.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
+        let (done, took) = (load.done(), self.started.elapsed());
+        let (word, exit) = match judgement.verdict {
+            Verdict::Ok => ("OK", Exit::Ok),
+            Verdict::Violation => ("FAIL", Exit::Violation),
+            Verdict::Unknown => ("UNKNOWN", Exit::Unknown),
+        };
+        let mut headline = format!("{word}  {} operations in {}", grouped(judgement.operations as u64), show(took));
+        if let Some(chaos) = &self.chaos {
+            let faults = done.longest_gap_faults.names().join(", ");
+            headline += &format!(
+                " with {} (seed {}), {} unknown{}; longest time without an acknowledged write {} (during: {})",
+                chaos.words(),
+                self.seed,
+                done.unknown,
+                chaos.slowest_restart().map(|took| format!("; slowest restart {}", show(took))).unwrap_or_default(),
+                show(done.longest_gap),
+                if faults.is_empty() { "no fault" } else { &faults },
+            );
+        }
+        let linear = match judgement.verdict {
+            Verdict::Ok => "linearizable",
+            Verdict::Violation | Verdict::Unknown => "judged as linearizable",
+        };
+        headline += &format!("; {} keys {linear}", judgement.linearizable_keys);
+        if judgement.lww_keys > 0 {
+            let (keys, writes) = (judgement.lww_keys, grouped(judgement.ledger as u64));
+            headline += &format!(", {keys} lww keys: {writes} acknowledged writes looked for");
+        }
+        if let Some(carts) = &self.carts {
+            headline += &format!(", {} things in carts of siblings", grouped(carts.things as u64));
+            headline.extend(carts.behind.words("requests behind cuts").map(|words| format!(" ({words})")));
+        }
+        let locals = self.locals.and_then(|locals| locals.words("local_quorum requests in cut-off regions"));
+        headline.extend(locals.map(|words| format!(", {words}")));
+        if judgement.lww_keys > 0 {
+            headline += &format!(", {} findings", judgement.findings.len());
+        }
+        let object = json!({
+            "schema": "quorate.demo/1", "verdict": judgement.verdict.name(), "findings": judgement.findings,
+            "operations": judgement.operations, "acknowledged_writes": done.acknowledged_writes,
+            "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
+            "linearizable_keys": judgement.linearizable_keys, "lww_keys": judgement.lww_keys,
+            "things_in_carts": self.carts.as_ref().map(|carts| carts.things),
+            "behind_cuts": self.carts.as_ref().map(|carts| carts.behind.object()),
+            "in_cut_off_regions": self.locals.map(Served::object),
+            "ledger_writes": judgement.ledger, "us": took.as_micros() as u64,
+            "longest_gap_us": done.longest_gap.as_micros() as u64,
+            "longest_gap_faults": done.longest_gap_faults.names(),
+            "chaos": self.chaos.as_ref().map(|chaos| json!({
+                "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
+                "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
+                "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
+                "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
+                "memory_early_bytes": chaos.memory.early, "memory_end_bytes": chaos.memory.end(),
+                "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
+                "restarts": chaos.restarts.len(), "costs": chaos.costs.object(),
+            })),
+        });
+        let table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
+        Ok((Outcome { judgement, headline, table, object }, exit))
+    }
+}

@@ -1,0 +1,146 @@
+//! The stores of the runtime tell the story that every store tells, on real files.
+
+#[path = "../../../core/tests/store/conformance.rs"]
+mod conformance;
+
+use super::*;
+use crate::alarms::Troubles;
+use crate::disk::{Claim, FileDisk};
+use conformance::{Subject, scan_while_writes_go_on, story, tell};
+use proptest::prelude::*;
+use quorate_core::id::Owner;
+use quorate_core::wal;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+impl Subject for MemoryStore {
+    fn submit(&mut self, _: u64, op: StoreOp) -> Option<StoreOutcome> {
+        Some(MemoryStore::submit(self, op))
+    }
+    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
+        Vec::new()
+    }
+    fn crash(&mut self, _: u64) -> bool {
+        false
+    }
+    fn flush(&mut self) {}
+    fn keys(&self) -> u64 {
+        MemoryStore::keys(self)
+    }
+}
+
+/// A disk store in a folder of its own.
+struct OnFiles {
+    folder: TempDir,
+    /// Absent only while it is opened again.
+    store: Option<DiskStore<FileDisk>>,
+    open: usize,
+    /// Of the processes before.
+    flushes: u64,
+}
+
+fn open(folder: &TempDir) -> DiskStore<FileDisk> {
+    let log = wal::Options {
+        segment_bytes: 1 << 20,
+        batch_bytes_max: 512 << 10,
+        record_bytes_max: 64 << 10,
+        salt: 5,
+        ..wal::Options::default()
+    };
+    let tree = LsmOptions { record_cache_bytes: 64 << 10, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
+    let options = DiskOptions { log, tree, memtable_bytes: 32 << 10, log_bytes_max: 16 << 20, full_percent: 100 };
+    let disk = FileDisk::open(&folder.path().join("log")).unwrap();
+    let second = disk.another();
+    let wake: Wake = Arc::new(|| {});
+    let (store, opened) = DiskStore::open(
+        disk,
+        second,
+        &folder.path().join("tree"),
+        options,
+        &wake,
+        Claim::default(),
+        &Troubles::default(),
+    )
+    .unwrap();
+    assert!(opened.lost.is_empty(), "{:?}", opened.lost);
+    store
+}
+
+impl OnFiles {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Some(open(&folder));
+        Self { folder, store, open: 0, flushes: 0 }
+    }
+
+    fn store(&mut self) -> &mut DiskStore<FileDisk> {
+        self.store.as_mut().unwrap()
+    }
+}
+
+impl Subject for OnFiles {
+    fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
+        let ended = self.store().submit(StoreToken { owner: Owner::Replica, number }, op);
+        self.open += usize::from(ended.is_none());
+        ended
+    }
+
+    fn settle(&mut self) -> Vec<(u64, StoreOutcome)> {
+        let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+        while ended.len() < self.open {
+            self.store().commit(false, &mut ended).unwrap();
+            self.store().collect(&mut ended).unwrap();
+            assert!(Instant::now() < until, "{} of {} ended", ended.len(), self.open);
+            std::thread::sleep(Duration::from_micros(50));
+        }
+        self.open = 0;
+        ended.into_iter().map(|(token, outcome)| (token.number, outcome)).collect()
+    }
+
+    /// The process goes, with or without a batch on its way; its files stay as they are.
+    fn crash(&mut self, chance: u64) -> bool {
+        if chance.is_multiple_of(2) {
+            self.store().commit(false, &mut Vec::new()).unwrap();
+        }
+        self.flushes += self.store().figures().flushes;
+        drop(self.store.take());
+        self.store = Some(open(&self.folder));
+        self.open = 0;
+        true
+    }
+
+    fn flush(&mut self) {
+        self.store().flush_all().unwrap();
+    }
+
+    fn keys(&self) -> u64 {
+        self.store.as_ref().unwrap().figures().keys
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_store_on_files_is_the_model(turns in story()) {
+        tell(OnFiles::new(), turns);
+    }
+
+    #[test]
+    fn a_memory_store_is_the_model(turns in story()) {
+        tell(MemoryStore::default(), turns);
+    }
+}
+
+#[test]
+fn a_large_partition_in_memory_is_scanned_while_writes_go_on() {
+    assert!(scan_while_writes_go_on(MemoryStore::default(), 100_000).keys() > 80_000);
+}
+
+#[test]
+fn a_large_partition_on_files_is_scanned_while_writes_go_on() {
+    let mut subject = scan_while_writes_go_on(OnFiles::new(), 100_000);
+    subject.crash(0);
+    assert!(subject.flushes > 20, "rows came from tables as well as from memory: {} flushes", subject.flushes);
+}

@@ -1,0 +1,325 @@
+//! Whatever happens to the tree's files: nothing wrong is shown, nothing that is lost is taken for absent, and the store
+//! comes up each time.
+
+use crate::alarms::TroubleKind;
+use crate::tests::{Rig, merge, row};
+use crate::{StoreOp, StoreOutcome};
+use bytes::Bytes;
+use quorate_core::config::{Founding, Member};
+use quorate_core::durable::{Fact, IdentityRecord, IdentityStage, Step, StoreError, WrittenOff};
+use quorate_core::id::{Boot, ClusterId, GroupId, Incarnation, NodeId, PartitionId};
+use quorate_core::keyspace::{Keyspace, Mode};
+use quorate_core::row::{Row, RowKind, RowRange};
+use quorate_core::version::{Content, Hlc, Record, Version};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const KEYS: u64 = 100;
+
+/// Something that a disk, a cleaner or a restore script does to a tree.
+type Harm = fn(&Path);
+
+const HARMS: [(&str, Harm); 12] = [
+    ("a flipped byte in a table", |tree| flip(&table(tree), 1, 3)),
+    ("a flipped byte at the end of a table", |tree| flip(&table(tree), 99, 100)),
+    ("a table cut short", |tree| cut(&table(tree))),
+    ("an empty table", |tree| fs::write(table(tree), []).unwrap()),
+    ("a missing table", |tree| fs::remove_file(table(tree)).unwrap()),
+    ("a flipped byte in the list of tables", |tree| flip(&list(tree), 1, 2)),
+    ("a missing list of tables", |tree| fs::remove_file(list(tree)).unwrap()),
+    ("a flipped byte in the name of the list", |tree| flip(&tree.join("current"), 0, 1)),
+    ("no name of the list", |tree| fs::remove_file(tree.join("current")).unwrap()),
+    ("no tables at all", |tree| fs::remove_dir_all(tree.join("tables")).unwrap()),
+    ("no tree", |tree| fs::remove_dir_all(tree).unwrap()),
+    ("a file where the tree was", |tree| {
+        fs::remove_dir_all(tree).unwrap();
+        fs::write(tree, "x").unwrap();
+    }),
+];
+
+/// The largest table.
+fn table(tree: &Path) -> PathBuf {
+    let tables = fs::read_dir(tree.join("tables")).unwrap().map(|entry| entry.unwrap().path());
+    tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
+}
+
+fn list(tree: &Path) -> PathBuf {
+    let version: [u8; 8] = fs::read(tree.join("current")).unwrap()[..8].try_into().unwrap();
+    tree.join(format!("v{}", u64::from_le_bytes(version)))
+}
+
+fn flip(path: &Path, part: usize, of: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    let at = bytes.len() * part / of;
+    bytes[at] ^= 0x10;
+    fs::write(path, bytes).unwrap();
+}
+
+fn cut(path: &Path) {
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.set_len(file.metadata().unwrap().len() / 2).unwrap();
+}
+
+/// Writes so many rounds of all keys, and a fact of the node's own, and closes in order.
+fn fill(folder: &Path, rounds: u64) {
+    let (mut rig, _) = Rig::open(folder);
+    rig.submit(StoreOp::step(Step::Fact(Box::new(Fact::Boot(Boot(7))))));
+    rig.wait_for(1);
+    for round in 1..=rounds {
+        (0..KEYS).for_each(|name| rig.put(name, round * KEYS + name));
+        rig.wait_for(KEYS as usize);
+    }
+    rig.store.flush_all().unwrap();
+}
+
+/// Opens it and reads every key: how many are right, and how many refused. There is no third.
+fn read_all(folder: &Path, rounds: u64, harm: &str) -> (Rig, u64) {
+    let (mut rig, _) = Rig::open(folder);
+    let mut refused = 0;
+    for name in 0..KEYS {
+        match rig.submit(StoreOp::Read { row: row(name) }) {
+            Some(StoreOutcome::Found { value: Some(value) }) => {
+                let ticks = value.into_record().unwrap().summary().newest().hlc.as_ticks();
+                assert_eq!(ticks, rounds * KEYS + name, "{harm}: key {name}");
+            }
+            Some(StoreOutcome::Failed { error: StoreError::Corrupt }) => refused += 1,
+            other => panic!("{harm}: key {name} ends as {other:?}"),
+        }
+    }
+    let boot = rig.submit(StoreOp::Read { row: Fact::Boot(Boot(0)).row() });
+    assert!(matches!(boot, Some(StoreOutcome::Found { value: Some(_) })), "{harm}: the node knows itself: {boot:?}");
+    (rig, refused)
+}
+
+#[test]
+fn a_damaged_tree_is_made_anew_from_a_log_that_has_everything() {
+    for (harm, inflict) in HARMS {
+        let folder = tempfile::tempdir().unwrap();
+        fill(folder.path(), 3);
+        inflict(&folder.path().join("tree"));
+        let (rig, refused) = read_all(folder.path(), 3, harm);
+        // What the library opens it reads as far as it is whole.
+        assert!(refused == 0 || rig.troubles.has(TroubleKind::Damaged), "{harm}: {refused} refused without a word");
+        drop(rig);
+        read_all(folder.path(), 3, harm);
+    }
+}
+
+#[test]
+fn what_a_damaged_tree_has_lost_is_refused_and_told_and_the_store_goes_on() {
+    for (harm, inflict) in HARMS {
+        let folder = tempfile::tempdir().unwrap();
+        fill(folder.path(), 60);
+        inflict(&folder.path().join("tree"));
+        for start in 1..=2 {
+            let (mut rig, refused) = read_all(folder.path(), 60, harm);
+            // Where the tree could still be opened, only what stands at the harm is refused.
+            let is_new = folder.path().join("tree.damaged").exists();
+            assert_eq!(refused == KEYS, is_new || harm == "no tree", "{harm}, start {start}: {refused} refused");
+            let until = Instant::now() + Duration::from_secs(60);
+            while !rig.troubles.has(TroubleKind::Damaged) {
+                rig.store.collect(&mut Vec::new()).unwrap();
+                assert!(Instant::now() < until, "{harm}, start {start}: nobody is told");
+            }
+            // A write over what is unknown is no write.
+            for name in (0..KEYS).step_by(30) {
+                let is_lost = matches!(rig.submit(StoreOp::Read { row: row(name) }), Some(StoreOutcome::Failed { .. }));
+                let record = Record::stamped(Version::ABSENT, Content::Tombstone);
+                assert_eq!(rig.submit(merge(name, record)), None);
+                let mut ended = Vec::new();
+                while ended.is_empty() {
+                    assert!(Instant::now() < until + Duration::from_secs(60), "{harm}: key {name}: no end");
+                    rig.store.commit(true, &mut ended).unwrap();
+                    rig.store.collect(&mut ended).unwrap();
+                }
+                assert_eq!(matches!(ended[0].1, StoreOutcome::Failed { .. }), is_lost, "{harm}: key {name}");
+            }
+            rig.store.flush_all().unwrap();
+        }
+    }
+}
+
+#[test]
+fn damage_under_a_running_store_is_found_before_anybody_asks_and_ends_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    fill(folder.path(), 60);
+    let (mut rig, _) = Rig::open(folder.path());
+    flip(&table(&folder.path().join("tree")), 1, 3);
+    let until = Instant::now() + Duration::from_secs(90);
+    while !rig.troubles.has(TroubleKind::Damaged) {
+        rig.store.collect(&mut Vec::new()).unwrap();
+        assert!(Instant::now() < until, "the tables are read again and again");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let told = rig.troubles.now()[0].to_string();
+    assert!(told.contains("tree/tables/") && told.contains("its checksum does not fit"), "{told}");
+    // Flushes and what would be compactions go on around it.
+    for round in 61..=90u64 {
+        (1_000..1_000 + KEYS).for_each(|name| rig.put(name, round * KEYS + name));
+        rig.wait_for(KEYS as usize);
+    }
+}
+
+#[test]
+fn files_that_are_not_the_trees_are_set_aside() {
+    let folder = tempfile::tempdir().unwrap();
+    fill(folder.path(), 60);
+    let tree = folder.path().join("tree");
+    fs::write(tree.join("tables/7.bak"), "x").unwrap();
+    fs::create_dir(tree.join("tables/lost+found")).unwrap();
+    fs::create_dir(tree.join("tables/999999")).unwrap();
+    fs::write(tree.join("version"), "x").unwrap();
+    fs::copy(table(&tree), tree.join("tables/888888")).unwrap();
+    let (_, refused) = read_all(folder.path(), 60, "strangers");
+    assert_eq!(refused, 0);
+    assert_eq!(fs::read_dir(folder.path().join("tree.strangers")).unwrap().count(), 4);
+}
+
+/// A key of another partition than the rest.
+fn elsewhere(name: u64) -> Row {
+    RowRange::data(GroupId(0), PartitionId(9)).row(format!("there{name}").into())
+}
+
+#[test]
+fn a_lost_table_takes_its_own_keys_away_and_no_others() {
+    let harms: [(&str, Harm); 4] = [
+        ("missing", |table| fs::remove_file(table).unwrap()),
+        ("cut short", cut),
+        ("empty", |table| fs::write(table, []).unwrap()),
+        ("of something else", |table| fs::write(table, vec![7; 9_000]).unwrap()),
+    ];
+    for (harm, inflict) in harms {
+        let folder = tempfile::tempdir().unwrap();
+        fill(folder.path(), 60);
+        let record = |ticks| {
+            let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
+            Record::stamped(version, Content::Value(vec![7; 50].into()))
+        };
+        let merge = |name, ticks| StoreOp::step(Step::Merge { row: elsewhere(name), record: record(ticks) });
+        {
+            let (mut rig, _) = Rig::open(folder.path());
+            (0..20).for_each(|name| assert_eq!(rig.submit(merge(name, 7)), None));
+            rig.wait_for(20);
+            assert_eq!(rig.store.keys(), KEYS + 20);
+            rig.store.flush_all().unwrap();
+        }
+        let tables = fs::read_dir(folder.path().join("tree/tables")).unwrap().map(|entry| entry.unwrap().path());
+        let number = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().parse::<u64>().unwrap();
+        inflict(&tables.max_by_key(number).unwrap());
+        for start in 1..=3 {
+            let (mut rig, refused) = read_all(folder.path(), 60, harm);
+            assert_eq!(refused, 0, "{harm}, start {start}: the other partition is whole");
+            assert_eq!(rig.store.keys(), KEYS, "{harm}, start {start}: what is lost is not counted");
+            let told = rig.troubles.now()[0].to_string();
+            assert!(told.contains("tree.damaged/tables/") && told.contains("keys of partition 9 is lost"), "{told}");
+            for name in 0..20 {
+                let read = rig.submit(StoreOp::Read { row: elsewhere(name) });
+                assert_eq!(read, Some(StoreOutcome::Failed { error: StoreError::Corrupt }), "{harm}, start {start}");
+            }
+            // Neither is anything written over what is not known, and around it life goes on, compaction included.
+            assert_eq!(rig.submit(merge(3, 1_000)), None);
+            let mut ended = Vec::new();
+            let until = Instant::now() + Duration::from_secs(60);
+            while ended.is_empty() {
+                assert!(Instant::now() < until, "{harm}: it must end");
+                rig.store.commit(true, &mut ended).unwrap();
+                rig.store.collect(&mut ended).unwrap();
+            }
+            assert_eq!(ended[0].1, StoreOutcome::Failed { error: StoreError::Corrupt }, "{harm}, start {start}");
+            (0..KEYS).for_each(|name| rig.put(name, 60 * KEYS + name));
+            rig.wait_for(KEYS as usize);
+            rig.store.flush_all().unwrap();
+        }
+    }
+}
+
+/// A note for another home, of the partition that [`elsewhere`] is about.
+fn note(name: u64) -> Row {
+    RowRange { kind: RowKind::Missed, group: GroupId(0), partition: PartitionId(9) }.row(format!("note{name}").into())
+}
+
+/// Everything waits for its end.
+fn apply(rig: &mut Rig, steps: impl IntoIterator<Item = Step>) {
+    let count = steps.into_iter().map(|step| assert_eq!(rig.submit(StoreOp::step(step)), None)).count();
+    rig.wait_for(count);
+}
+
+fn lose_the_newest_table(folder: &Path) {
+    let tables = fs::read_dir(folder.join("tree/tables")).unwrap().map(|entry| entry.unwrap().path());
+    let number = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().parse::<u64>().unwrap();
+    fs::remove_file(tables.max_by_key(number).unwrap()).unwrap();
+}
+
+#[test]
+fn a_loss_is_refused_until_it_is_written_off_and_then_filled_again() {
+    let folder = tempfile::tempdir().unwrap();
+    fill(folder.path(), 60);
+    let record = Record::stamped(Version { hlc: Hlc::from_ticks(7).unwrap(), ..Version::ABSENT }, Content::Tombstone);
+    {
+        // Another table, with rows on both sides of the node's own.
+        let (mut rig, _) = Rig::open(folder.path());
+        let bytes = || Bytes::from_static(b"who");
+        apply(
+            &mut rig,
+            [Step::Merge { row: elsewhere(1), record: record.clone() }, Step::Put { row: note(1), value: bytes() }],
+        );
+        rig.store.flush_all().unwrap();
+    }
+    lose_the_newest_table(folder.path());
+    let read = |rig: &mut Rig, row: Row| rig.submit(StoreOp::Read { row });
+    let lost = Some(StoreOutcome::Failed { error: StoreError::Corrupt });
+    let absent = Some(StoreOutcome::Found { value: None });
+    let off = |partitions, is_all| Step::WriteOff(Box::new(WrittenOff { up_to: 0, partitions, is_all }));
+    {
+        let (mut rig, _) = Rig::open(folder.path());
+        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost.clone()));
+        apply(&mut rig, [off(vec![(GroupId(0), PartitionId(8))], false)]);
+        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost));
+        // What comes behind it in the same batch finds what is left.
+        apply(&mut rig, [off(vec![(GroupId(0), PartitionId(9))], false), Step::Merge { row: elsewhere(2), record }]);
+        assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (absent.clone(), absent));
+        assert!(rig.troubles.has(TroubleKind::Damaged), "others may still be lost");
+    }
+    for start in 1..=2 {
+        let (mut rig, _) = Rig::open(folder.path());
+        let found = read(&mut rig, elsewhere(2));
+        assert!(matches!(found, Some(StoreOutcome::Found { value: Some(_) })), "start {start}: {found:?}");
+        assert_eq!(rig.troubles.has(TroubleKind::Damaged), start == 1);
+        apply(&mut rig, [off(vec![], true)]);
+        assert!(!rig.troubles.has(TroubleKind::Damaged), "nothing is lost any more");
+        rig.store.flush_all().unwrap();
+    }
+    assert_eq!(read_all(folder.path(), 60, "a table is gone").1, 0, "and nothing else ever was");
+}
+
+#[test]
+fn a_table_that_is_damaged_inside_is_given_up_at_the_next_start_where_others_have_copies() {
+    for n in [1, 3] {
+        let folder = tempfile::tempdir().unwrap();
+        let members = (1..4).map(|node| Member::new(NodeId(node), "", "")).collect();
+        let few = n.min(2);
+        let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, few, few]);
+        let founding = Founding::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
+        let identity =
+            IdentityRecord { me: NodeId(1), incarnation: Incarnation(7), founding, stage: IdentityStage::Member };
+        {
+            let (mut rig, _) = Rig::open(folder.path());
+            apply(&mut rig, [Step::Fact(Box::new(Fact::Identity(identity)))]);
+        }
+        fill(folder.path(), 60);
+        flip(&table(&folder.path().join("tree")), 1, 3);
+        // Whoever meets the damage notes it; until the next start everything around it is served.
+        let (mut rig, refused) = read_all(folder.path(), 60, "a flipped byte");
+        assert!(refused < KEYS, "{refused} refused");
+        let until = Instant::now() + Duration::from_secs(60);
+        while !rig.troubles.has(TroubleKind::Damaged) {
+            rig.store.collect(&mut Vec::new()).unwrap();
+            assert!(Instant::now() < until, "the tables are read again and again");
+        }
+        drop(rig);
+        let (_, refused) = read_all(folder.path(), 60, "a flipped byte, once more");
+        let is_given_up = folder.path().join("tree.damaged").exists();
+        assert_eq!((is_given_up, refused == KEYS), (n > 1, n > 1), "{n} copies: {refused} refused");
+    }
+}

@@ -1,0 +1,136 @@
+//! A disk without room, on a small file system of its own. Where none can be mounted these tests say so and end.
+
+use crate::alarms::TroubleKind;
+use crate::tests::{Rig, merge, row};
+use crate::{StoreOp, StoreOutcome};
+use quorate_core::durable::StoreError;
+use quorate_core::version::{Content, Hlc, Record, Version};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// A file system in memory, until it is dropped.
+struct Small(tempfile::TempDir);
+
+impl Small {
+    fn mounted(options: &str) -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let mount =
+            Command::new("mount").args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder.path()).status();
+        if mount.is_ok_and(|status| status.success()) {
+            return Some(Self(folder));
+        }
+        eprintln!("SKIPPED: no file system can be mounted here");
+        None
+    }
+}
+
+impl Drop for Small {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
+    }
+}
+
+fn put(rig: &mut Rig, name: u64, ticks: u64, content: Content) -> StoreOutcome {
+    let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
+    if let Some(ended) = rig.submit(merge(name, Record::stamped(version, content))) {
+        return ended;
+    }
+    let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+    while ended.is_empty() {
+        rig.store.commit(true, &mut ended).unwrap();
+        rig.store.collect(&mut ended).unwrap();
+        assert!(Instant::now() < until, "a full disk must not silence the store");
+    }
+    ended.remove(0).1
+}
+
+fn value(ticks: u64) -> Content {
+    // Nothing that compresses.
+    let mut bytes = vec![0; 20_000];
+    let mut state = ticks;
+    for byte in &mut bytes {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        *byte = (state >> 56) as u8;
+    }
+    Content::Value(bytes.into())
+}
+
+/// Fills what is left with a file of somebody else's.
+fn fill(folder: &Path, by_files: bool) {
+    if by_files {
+        for number in 0.. {
+            if fs::write(folder.join(format!("theirs{number}")), []).is_err() {
+                return;
+            }
+        }
+    }
+    // An error is what is wanted: there is no room left.
+    let _ = fs::write(folder.join("theirs0"), vec![1; 64 << 20]);
+}
+
+fn clear(folder: &Path) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.file_name().unwrap().to_str().unwrap().starts_with("theirs") {
+            fs::remove_file(path).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
+    for (options, by_files) in [("size=24m", false), ("size=200m,nr_inodes=40", true)] {
+        let Some(small) = Small::mounted(options) else { return };
+        let folder = small.0.path();
+        let (mut rig, _) = Rig::open(folder);
+        assert!(matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. }));
+        // The reserve is made in the background.
+        let until = Instant::now() + Duration::from_secs(60);
+        while !folder.join("tree.reserve").exists() {
+            rig.store.collect(&mut Vec::new()).unwrap();
+            assert!(Instant::now() < until, "{options}: a reserve is made");
+        }
+        fill(folder, by_files);
+        let (mut acknowledged, mut ticks) = (vec![(0, 1)], 1);
+        let full = StoreOutcome::Failed { error: StoreError::Full };
+        let until = Instant::now() + Duration::from_secs(60);
+        loop {
+            ticks += 1;
+            let name = ticks % 50;
+            match put(&mut rig, name, ticks, value(ticks)) {
+                StoreOutcome::Applied { .. } => acknowledged.push((name, ticks)),
+                other => {
+                    assert_eq!(other, full, "{options}: a full disk is called that");
+                    break;
+                }
+            }
+            assert!(Instant::now() < until, "{options}: it must be full at last");
+        }
+        assert!(rig.troubles.has(TroubleKind::DiskFull), "{options}");
+        // Reads and deletions go on.
+        let newest = |name| acknowledged.iter().filter(|(of, _)| *of == name).map(|(_, ticks)| *ticks).max();
+        for name in 0..50 {
+            assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");
+        }
+        ticks += 1;
+        let deleted = put(&mut rig, 1, ticks, Content::Tombstone);
+        assert!(matches!(deleted, StoreOutcome::Applied { .. }), "{options}: {deleted:?}");
+        // Room comes back, and nobody restarts anything.
+        clear(folder);
+        let until = Instant::now() + Duration::from_secs(60);
+        while rig.troubles.has(TroubleKind::DiskFull) {
+            rig.store.collect(&mut Vec::new()).unwrap();
+            assert!(Instant::now() < until, "{options}: it must recover: {:?}", rig.troubles.now());
+        }
+        assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");
+        drop(rig);
+        let (mut rig, _) = Rig::open(folder);
+        assert_eq!(rig.version_of(1).hlc.as_ticks(), ticks, "{options}");
+        for name in 2..50 {
+            assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");
+        }
+        assert!(matches!(rig.submit(StoreOp::Read { row: row(1) }), Some(StoreOutcome::Found { value: Some(_) })));
+    }
+}

@@ -1,0 +1,152 @@
+//! A node's own state in format 1, and its translation into current facts.
+//!
+//! The types here mirror the postcard encoding of release 303aaef. Never reorder their fields or variants.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_core::cluster::{ClusterRow, ClusterState, Home, PartitionConfig};
+use quorate_core::config::{self, ConfigError};
+use quorate_core::durable::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
+use quorate_core::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::keyspace;
+use quorate_core::placement::Placement;
+use serde::Deserialize;
+
+/// All facts, as the tree stores them in one row.
+#[derive(Default, Deserialize)]
+pub(super) struct Facts {
+    identity: Option<Identity>,
+    boot: Boot,
+    leases: Leases,
+    peers: BTreeMap<NodeId, KnownPeer>,
+}
+
+/// One fact, as the log stores it.
+#[derive(Deserialize)]
+pub(super) enum Fact {
+    Identity(Identity),
+    Boot(Boot),
+    Leases(Leases),
+    Peer { peer: NodeId, known: KnownPeer },
+}
+
+#[derive(Deserialize)]
+pub(super) struct Identity {
+    me: NodeId,
+    incarnation: Incarnation,
+    founding: Founding,
+    complete: bool,
+}
+
+#[derive(Deserialize)]
+struct Founding {
+    cluster: ClusterId,
+    members: Vec<Member>,
+    partitions: u16,
+    rf: u8,
+    keyspaces: Vec<Keyspace>,
+}
+
+#[derive(Deserialize)]
+struct Member {
+    id: NodeId,
+    zone: String,
+    rack: String,
+}
+
+#[derive(Deserialize)]
+struct Keyspace {
+    prefix: Bytes,
+    mode: Mode,
+    n: u8,
+    r: u8,
+    w: u8,
+}
+
+#[derive(Deserialize)]
+enum Mode {
+    Lww,
+    Register,
+}
+
+/// A node's state in current terms.
+pub(crate) struct NodeState {
+    pub(crate) identity: IdentityRecord,
+    pub(crate) boot: Boot,
+    leases: Leases,
+    peers: BTreeMap<NodeId, KnownPeer>,
+}
+
+impl Facts {
+    pub(super) fn learn(&mut self, fact: Fact) {
+        match fact {
+            Fact::Identity(identity) => self.identity = Some(identity),
+            Fact::Boot(boot) => self.boot = boot,
+            Fact::Leases(leases) => self.leases = leases,
+            Fact::Peer { peer, known } => drop(self.peers.insert(peer, known)),
+        }
+    }
+
+    /// `None` if the node never stored its identity.
+    pub(super) fn translate(self) -> Result<Option<NodeState>, ConfigError> {
+        let Self { identity, boot, leases, peers } = self;
+        let Some(Identity { me, incarnation, founding, complete }) = identity else { return Ok(None) };
+        let stage = if complete { IdentityStage::Member } else { IdentityStage::Founding };
+        let identity = IdentityRecord { me, incarnation, founding: founding.translate()?, stage };
+        Ok(Some(NodeState { identity, boot, leases, peers }))
+    }
+}
+
+impl Founding {
+    fn translate(self) -> Result<config::Founding, ConfigError> {
+        let member = |Member { id, zone, rack }| config::Member::new(id, zone, rack);
+        let keyspace = |Keyspace { prefix, mode, n, r, w }| {
+            let mode = match mode {
+                Mode::Lww => keyspace::Mode::Lww,
+                Mode::Register => keyspace::Mode::Register,
+            };
+            keyspace::Keyspace::new(prefix, mode, [n, r, w])
+        };
+        let members = self.members.into_iter().map(member).collect();
+        let keyspaces = self.keyspaces.into_iter().map(keyspace).collect();
+        config::Founding::checked(self.cluster, members, self.partitions, self.rf, keyspaces)
+    }
+}
+
+impl NodeState {
+    /// The facts that a migrated tree holds.
+    pub(crate) fn facts(&self) -> impl Iterator<Item = durable::Fact> {
+        use durable::Fact;
+        let own = [Fact::Identity(self.identity.clone()), Fact::Boot(self.boot), Fact::Leases(self.leases)];
+        let peers = self.peers.iter().map(|(&peer, &known)| Fact::Peer { peer, known });
+        own.into_iter().chain(peers).chain(placement_rows(&self.identity.founding).into_iter().map(Fact::Cluster))
+    }
+}
+
+/// Cluster rows that keep every partition on the replicas that hold its data.
+///
+/// Format 1 placed a keyspace with `n < rf` on the first `n` of the partition's `rf` replicas. Today such a keyspace
+/// has a placement of its own, on nodes that may hold none of its keys. The old replica sets are therefore stored as
+/// the result of a committed change in epoch 2. They depend only on the bootstrap record, so all nodes store the same.
+fn placement_rows(founding: &config::Founding) -> Vec<ClusterRow> {
+    let old = Placement::of(founding.members(), founding.partitions(), founding.rf(), &BTreeMap::new());
+    let cluster = ClusterState::founded(founding.clone());
+    let epoch = ClusterState::FOUNDED.next();
+    let mut rows = Vec::new();
+    for (group, n) in cluster.groups() {
+        for partition in (0..founding.partitions()).map(PartitionId) {
+            let holders = &old.homes(partition)[..usize::from(n)];
+            let today: BTreeSet<_> = cluster.replicas(group, partition).homes().map(|replica| replica.node).collect();
+            if holders.iter().any(|node| !today.contains(node)) {
+                let replica = |&node| Home { node, life: ClusterState::FOUNDED, counted: true };
+                let old = holders.iter().map(replica).collect();
+                rows.push(ClusterRow::Partition(PartitionConfig { group, partition, epoch, old, new: Vec::new() }));
+            }
+        }
+    }
+    if !rows.is_empty() {
+        rows.push(ClusterRow::Read(EntryId { term: Term(0), epoch }));
+    }
+    rows
+}

@@ -1,0 +1,172 @@
+//! Finds out what a start would find in a data directory, without changing it.
+//!
+//! It opens the tree and replays the log through the views in `read_only`, and keeps only the node's own rows. Like a
+//! start, it does not read the tables' data blocks, so it does not find damage inside them.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use quorate_core::durable::{IdentityRecord, StoreError};
+use quorate_core::id::LogPosition;
+use quorate_core::row::{Row, RowRange, RowValue};
+use quorate_core::store::{MapTree, OpenError, Opened, Piece, Store, Tree, TreeBatch};
+use quorate_core::wal::{Disk, Lost};
+
+use crate::alarms::Troubles;
+use crate::disk::DirectoryError;
+use crate::fault::{Fault, FaultKind};
+use crate::format_1::OldStore;
+use crate::last_segment::Newest;
+use crate::lsm::{LsmTree, TreeOpenError};
+use crate::marker;
+use crate::metadata_backup::Ledger;
+use crate::migration::Stage;
+use crate::read_only::{LogView, TreeView};
+use crate::recovery::{CURRENT, DiskOptions, StartError, check_manifest, start_error};
+
+/// What a data directory holds.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// `None` if no node has stored one, and during the installation of a migration.
+    pub identity: Option<IdentityRecord>,
+    /// Whether it holds any data of clients.
+    pub has_keys: bool,
+    /// Acknowledged records of the log that cannot be read.
+    pub lost: Vec<Lost>,
+    /// What a start has to do before it serves.
+    pub task: Option<Task>,
+}
+
+/// Work that a start does by itself.
+#[derive(Debug)]
+pub enum Task {
+    /// Migrate about so many bytes from format 1.
+    Migrate {
+        /// The estimated size of the data to migrate.
+        bytes: u64,
+    },
+    /// Finish an interrupted migration.
+    FinishMigration,
+    /// Rebuild the tree from the log, or salvage it.
+    RepairTree(Fault),
+}
+
+/// A tree that keeps the node's own rows and drops all others.
+struct OwnRows {
+    rows: MapTree,
+    has_keys: bool,
+}
+
+/// Whether a directory has the files of a store at all. Only lists them.
+pub fn has_store(data_dir: &Path) -> bool {
+    let has_segments = LogView::new(&data_dir.join("log")).list().is_ok_and(|segments| !segments.is_empty());
+    has_segments || data_dir.join("tree").join(CURRENT).exists() || marker::exists(data_dir)
+}
+
+/// Reads a data directory. A missing one is empty.
+///
+/// # Errors
+/// The error that a start would end with.
+pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+    match Stage::of(data_dir)? {
+        Stage::Current if !has_store(data_dir) => Ok(Contents::default()),
+        Stage::Current => inspect_current(data_dir, options),
+        Stage::Committed => Ok(Contents { has_keys: true, task: Some(Task::FinishMigration), ..Contents::default() }),
+        Stage::Pending => {
+            let view = TreeView::of(&data_dir.join("tree"))?;
+            let summary = OldStore::open(data_dir, view.folder(), &options.tree)?.summary()?;
+            Ok(Contents {
+                identity: summary.node.map(|node| node.identity),
+                has_keys: summary.records > 0,
+                lost: summary.lost,
+                task: Some(Task::Migrate { bytes: summary.bytes }),
+            })
+        }
+    }
+}
+
+/// Takes the decisions of `mend::open` without carrying them out.
+fn inspect_current(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+    let (log, tree) = (data_dir.join("log"), data_dir.join("tree"));
+    check_newest(&log)?;
+    let ledger = Ledger::read(&tree);
+    let cut = ledger.as_ref().map_or(LogPosition::ZERO, |ledger| ledger.cut);
+    let is_complete = |opened: &Opened| opened.lost.is_empty() && opened.recovered >= cut;
+    let view = TreeView::of(&tree)?;
+    let fault = match read_tree(view.folder(), options) {
+        Ok(own) => {
+            let had = own.rows.applied();
+            let (opened, has_keys) = replay(&log, own, options)?;
+            if had >= cut || is_complete(&opened) {
+                return Ok(contents(opened, has_keys, None));
+            }
+            Fault::damaged(format!("it ends at record {had}, but had reached record {cut}"))
+        }
+        Err(TreeOpenError::Fault(fault)) if fault.kind == FaultKind::Damaged => fault,
+        Err(error) => return Err(StartError::Tree { folder: tree.display().to_string(), error }),
+    };
+    let (mut opened, mut has_keys) = replay(&log, OwnRows::new(Vec::new(), LogPosition::ZERO, false), options)?;
+    if !is_complete(&opened) || opened.recovered == LogPosition::ZERO {
+        let Some(Ledger { cut, own }) = ledger else { return Err(start_error(&tree, fault)) };
+        (opened, has_keys) = replay(&log, OwnRows::new(own, cut, true), options)?;
+    }
+    Ok(contents(opened, has_keys, Some(Task::RepairTree(fault))))
+}
+
+fn check_newest(log: &Path) -> Result<(), StartError> {
+    let Some(number) = Newest::read(log).number() else { return Ok(()) };
+    let mut view = LogView::new(log);
+    let segments = view.list().map_err(|error| view.explain(OpenError::Log(error.into())))?;
+    if segments.iter().all(|segment| segment.sequence != number) {
+        return Err(DirectoryError::NewestMissing { path: log.to_owned(), number }.into());
+    }
+    Ok(())
+}
+
+fn read_tree(folder: &Path, options: &DiskOptions) -> Result<OwnRows, TreeOpenError> {
+    check_manifest(folder)?;
+    let tree = LsmTree::open(folder, &options.tree, &Troubles::default())?;
+    let cut = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?;
+    Ok(OwnRows::new(tree.own(), cut, tree.keys() > 0))
+}
+
+/// Also returns whether the tree or the log has data of clients.
+fn replay(log: &Path, own: OwnRows, options: &DiskOptions) -> Result<(Opened, bool), StartError> {
+    let mut view = LogView::new(log);
+    let (store, opened) = Store::open(&mut view, own, options.log.clone()).map_err(|error| view.explain(error))?;
+    Ok((opened, store.tree().has_keys))
+}
+
+fn contents(opened: Opened, has_keys: bool, task: Option<Task>) -> Contents {
+    Contents { identity: opened.facts.identity, has_keys, lost: opened.lost, task }
+}
+
+impl OwnRows {
+    /// `own` is in the ledger's form, where the names that are not rows describe losses.
+    fn new(own: Vec<(Bytes, Bytes)>, applied: LogPosition, has_keys: bool) -> Self {
+        let row = |(name, value): (Bytes, Bytes)| Some((Row::decode(&name)?, Some(RowValue::Bytes(value))));
+        let mut rows = MapTree::default();
+        rows.change(TreeBatch { rows: own.into_iter().filter_map(row).collect(), applied, keys_more: 0 });
+        Self { rows, has_keys }
+    }
+}
+
+impl Tree for OwnRows {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        self.rows.get(row)
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.rows.scan(range, after, bytes_max)
+    }
+
+    fn apply(&mut self, mut batch: TreeBatch) -> Result<(), StoreError> {
+        self.has_keys |= batch.rows.iter().any(|(row, value)| !row.range.kind.is_own() && value.is_some());
+        batch.rows.retain(|(row, _)| row.range.kind.is_own());
+        self.rows.apply(batch)
+    }
+
+    fn cut(&self) -> Result<LogPosition, StoreError> {
+        self.rows.cut()
+    }
+}

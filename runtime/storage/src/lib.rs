@@ -1,0 +1,193 @@
+//! The storage engine of Quorate: a write-ahead log and an LSM tree on disk, or a map in memory.
+//!
+//! | module             | contents                                                                   |
+//! |--------------------|----------------------------------------------------------------------------|
+//! | `disk_store`       | the log, the tree and their threads: group commit, checkpoints, full disks |
+//! | `disk`             | segment files of the write-ahead log, and the directory lock               |
+//! | `segments`         | creates and deletes log segments in the background, and checks free space  |
+//! | `last_segment`     | records the newest log segment, so that its loss is detected               |
+//! | `lsm`              | rows, the record cache and snapshots, on top of the `lsm-tree` crate       |
+//! | `compactor`        | flushes, compaction and checksum verification of tables                    |
+//! | `write_stall`      | slows writes down while flushes fall behind                                |
+//! | `incremental_sync` | syncs tables while they are written                                        |
+//! | `recovery`         | opens a tree that is damaged, replaced or missing                          |
+//! | `salvage`          | builds a new tree from the intact tables                                   |
+//! | `loss`             | row ranges that are lost                                                   |
+//! | `table_index`      | the tables of a tree and their row ranges                                  |
+//! | `metadata_backup`  | a second copy of the node's own rows and of the flushed position           |
+//! | `fault`            | classifies the errors and panics of `lsm-tree`                             |
+//! | `alarms`           | active storage alarms, for logs, health checks and metrics                 |
+//! | `reserve`          | free space, and the space reserved for a full disk                         |
+//! | `marker`           | the file that names the formats of a data directory                        |
+//! | `format_1`         | the records, facts and files of release 303aaef                            |
+//! | `migration`        | crash-safe migration from format 1 to the current formats                  |
+//! | `inspect`          | examines a data directory without changing it                              |
+//! | `read_only`        | read-only views of a log and a tree                                        |
+//! | `atomic_file`      | small checksummed files that are replaced atomically                       |
+//! | `memory`           | an in-memory engine without a log, for comparison                          |
+//! | `worker`           | a thread that runs one blocking job at a time                              |
+//!
+//! The durability rules are in `quorate_core::store` and `quorate_core::wal`, which decide when a write is applied and
+//! acknowledged. This crate provides their files, tree and threads.
+
+pub mod alarms;
+pub mod atomic_file;
+mod compactor;
+pub mod disk;
+mod disk_store;
+mod fault;
+mod format_1;
+mod incremental_sync;
+pub mod inspect;
+mod last_segment;
+mod loss;
+mod lsm;
+pub mod marker;
+mod memory;
+mod metadata_backup;
+pub mod migration;
+mod read_only;
+mod recovery;
+mod reserve;
+mod salvage;
+mod segments;
+mod table_index;
+mod worker;
+mod write_stall;
+
+pub use disk_store::{DiskStore, Failure, StorageFigures};
+pub use fault::{Fault, is_fenced};
+pub use lsm::{LsmOptions, LsmTree};
+pub use memory::MemoryStore;
+pub use recovery::{DiskOptions, StartError};
+pub use reserve::Space;
+pub use worker::Wake;
+
+use quorate_core::durable::{StoreOp, StoreOutcome};
+use quorate_core::id::{LogPosition, StoreToken};
+use quorate_core::wal::Disk;
+use std::time::Duration;
+
+/// A node's storage of either kind.
+pub enum Engine<D> {
+    /// A log and a tree.
+    Disk(Box<DiskStore<D>>),
+    /// A map.
+    Memory(MemoryStore),
+}
+
+impl<D: Disk + Send + 'static> Engine<D> {
+    /// Asks for an operation. `Some` when it has ended already.
+    pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
+        match self {
+            Self::Disk(store) => store.submit(token, op),
+            Self::Memory(store) => Some(store.submit(op)),
+        }
+    }
+
+    /// How much of the log is durable; a map has no log and stays at nothing.
+    pub fn synced(&self) -> LogPosition {
+        match self {
+            Self::Disk(store) => store.synced(),
+            Self::Memory(_) => LogPosition(0),
+        }
+    }
+
+    /// See [`DiskStore::commit`].
+    ///
+    /// # Errors
+    /// [`Failure`]: stop.
+    pub fn commit(&mut self, inline: bool, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+        match self {
+            Self::Disk(store) => store.commit(inline, ended),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+
+    /// See [`DiskStore::pause`].
+    pub fn pause(&self) -> Duration {
+        match self {
+            Self::Disk(store) => store.pause(),
+            Self::Memory(_) => Duration::ZERO,
+        }
+    }
+
+    /// See [`DiskStore::collect`].
+    ///
+    /// # Errors
+    /// [`Failure`]: stop.
+    pub fn collect(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+        match self {
+            Self::Disk(store) => store.collect(ended),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+
+    /// How long each sync of the log took that has ended since the last time, and the one under way so far.
+    pub fn sync_times(&mut self) -> (Vec<Duration>, Duration) {
+        match self {
+            Self::Disk(store) => (store.take_syncs(), store.syncing_for()),
+            Self::Memory(_) => (Vec::new(), Duration::ZERO),
+        }
+    }
+
+    /// Whether a batch is on its way to the disk.
+    pub fn is_syncing(&self) -> bool {
+        match self {
+            Self::Disk(store) => store.is_syncing(),
+            Self::Memory(_) => false,
+        }
+    }
+
+    /// See [`DiskStore::mark_due`].
+    pub fn mark_due(&self) -> bool {
+        match self {
+            Self::Disk(store) => store.mark_due(),
+            Self::Memory(_) => false,
+        }
+    }
+
+    /// See [`DiskStore::mark`].
+    pub fn mark(&mut self) {
+        match self {
+            Self::Disk(store) => store.mark(),
+            Self::Memory(_) => {}
+        }
+    }
+
+    /// See [`DiskStore::flush_all`].
+    ///
+    /// # Errors
+    /// [`Failure`]: the next start replays the log instead.
+    pub fn flush_all(&mut self) -> Result<(), Failure> {
+        match self {
+            Self::Disk(store) => store.flush_all(),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+
+    /// How many keys have a value.
+    pub fn keys(&self) -> u64 {
+        match self {
+            Self::Disk(store) => store.keys(),
+            Self::Memory(store) => store.keys(),
+        }
+    }
+
+    /// Figures for whoever watches.
+    pub fn figures(&self) -> StorageFigures {
+        match self {
+            Self::Disk(store) => store.figures(),
+            Self::Memory(store) => StorageFigures { keys: store.keys(), ..StorageFigures::default() },
+        }
+    }
+}
+
+#[cfg(test)]
+mod conformance_tests;
+#[cfg(test)]
+mod corruption_tests;
+#[cfg(test)]
+mod disk_full_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,601 @@
+//! The tree below the log: an LSM tree from a library, with our rows, our positions and our moments to flush.
+//!
+//! A library that files books well, and a librarian who decides when the cart is emptied. The library knows sorted
+//! tables, Bloom filters, block caches and compaction. We know what a batch is: every batch of the log becomes one step
+//! of the memtable together with the row `applied`, and the memtable is exchanged only between batches. So whatever the
+//! tree has flushed is one consistent cut that knows which position of the log it stands for.
+//!
+//! Rows, in the order of their bytes:
+//!
+//! ```text
+//! 0 | applied       position u64, how many keys have a value u64 (little-endian; the second is counted anew if missing)
+//! 0 | format        number u32 (little-endian)
+//! 0 | lost | number a stretch of rows that may not be read here: a `Loss`, postcard; see `mend`
+//! a row's name      see `quorate_core::row`; kinds begin at 1
+//!                   a record, as the log has it; or bytes
+//! ```
+//!
+//! The library is called from behind a fence (`fault`): what it cannot read is an error of that row and a notice on the
+//! board, never the end of the node. What it could not read it did not skip, so an error never hides an older row.
+//!
+//! State: the library's tree; the node's own rows, which are few and must not depend on it; how many keys have a value,
+//! counted as they change; a record cache bounded in bytes in front of it. Every row's sequence number is the log
+//! position of its batch, so a moment of the tree is a position: who reads as of one sees all rows up to it and none
+//! above, whatever is written meanwhile. Nothing here syncs: between flushes the log is what is durable.
+
+mod snapshot;
+
+use quorate_core::id::LogPosition;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
+use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, Guard, SequenceNumberCounter};
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache as RecordCache;
+use quorate_core::durable::{LostRows, StoreError, WrittenOff};
+use quorate_core::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::store::{Piece, Tree, TreeBatch};
+use quorate_core::version::Record;
+
+use crate::alarms::{TroubleKind, Troubles};
+use crate::fault::{Fault, fenced};
+use crate::loss::Loss;
+use crate::metadata_backup::Ledger;
+pub(super) use snapshot::Moment;
+use snapshot::unreadable;
+
+const APPLIED: &[u8] = b"\0applied";
+pub(super) const FORMAT_ROW: &[u8] = b"\0format";
+const LOST: &[u8] = b"\0lost";
+/// The number of this format. 1 had keys without partitions, and all facts in one row; 2 knew no keyspace in which others may
+/// stand in for homes.
+pub(super) const FORMAT: u32 = 3;
+/// A row that every tree of format 1 has once it was written to.
+pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
+/// What a cached record costs beside its name and value, roughly: handles, the entry, its place in the queue.
+const CACHE_OVERHEAD_BYTES: u64 = 160;
+/// A value that is smaller than this part of the block it was read from is copied out, so that the cache does not keep
+/// whole blocks alive for the sake of a few bytes.
+const COPY_BELOW: usize = 16 * 1024;
+
+/// Why a tree could not be opened. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum TreeOpenError {
+    /// A file is missing, damaged or not readable.
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    /// Another version wrote it.
+    #[error(
+        "it is written in format {theirs} and this version reads format {FORMAT}: start the version that wrote it, or set \
+         log and tree aside and let the node begin anew"
+    )]
+    Format {
+        /// The number of its format.
+        theirs: u32,
+    },
+}
+
+/// Sizes of the tree.
+#[derive(Clone, Debug)]
+pub struct LsmOptions {
+    /// Bytes of records kept in memory in front of the tree.
+    pub record_cache_bytes: u64,
+    /// Bytes of blocks that the library keeps in memory.
+    pub block_cache_bytes: u64,
+    /// Bits per key of the Bloom filters.
+    pub bloom_bits: u8,
+    /// Whether blocks are compressed (lz4).
+    pub compress: bool,
+}
+
+/// See the module's page.
+pub struct LsmTree {
+    tree: AnyTree,
+    folder: PathBuf,
+    troubles: Troubles,
+    /// The node's own rows, all of them.
+    own: BTreeMap<Row, Bytes>,
+    /// By their numbers.
+    lost: Arc<BTreeMap<u32, Loss>>,
+    /// How many keys have a value.
+    keys: u64,
+    /// Records by the bytes of their rows.
+    cache: RefCell<RecordCache<Bytes, Record, ByBytes>>,
+    /// Where the name of a row is put together to be looked up.
+    name: RefCell<BytesMut>,
+    applied: LogPosition,
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<Bytes, Record> for ByBytes {
+    fn weight(&self, name: &Bytes, record: &Record) -> u64 {
+        name.len() as u64 + record.value_bytes() as u64 + CACHE_OVERHEAD_BYTES
+    }
+}
+
+impl LsmTree {
+    /// Opens the tree in `folder`, or makes an empty one.
+    ///
+    /// # Errors
+    /// [`TreeOpenError`]; nothing was changed.
+    pub fn open(folder: &Path, options: &LsmOptions, troubles: &Troubles) -> Result<Self, TreeOpenError> {
+        let average_record_bytes = 512;
+        let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);
+        let cache = RecordCache::with_weighter(items, options.record_cache_bytes, ByBytes);
+        let tree = fenced(|| library(folder, options).open())?;
+        let (applied, keys) = check_format(&tree)?;
+        // A tree that was written before keys were counted: they are counted once.
+        let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
+        let mut tree = Self {
+            tree,
+            folder: folder.to_owned(),
+            troubles: troubles.clone(),
+            own: BTreeMap::new(),
+            lost: Arc::default(),
+            keys: keys.unwrap_or(0),
+            cache: RefCell::new(cache),
+            name: RefCell::default(),
+            applied,
+        };
+        tree.own = tree.read_own()?;
+        tree.lost = Arc::new(tree.read_lost()?);
+        for loss in tree.lost.values() {
+            troubles.begin(TroubleKind::Damaged, &loss.file, None, loss.to_string());
+        }
+        if is_uncounted {
+            tree.keys = tree.count_keys();
+        }
+        Ok(tree)
+    }
+
+    fn read_lost(&self) -> Result<BTreeMap<u32, Loss>, Fault> {
+        let rows = fenced(|| {
+            let rows = self.tree.prefix(LOST, lsm_tree::SeqNo::MAX, None);
+            rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
+        })?;
+        let loss = |(name, value): (lsm_tree::Slice, lsm_tree::Slice)| {
+            Some((u32::from_be_bytes(*name.last_chunk()?), Loss::decode(&value)?))
+        };
+        let lost: Option<BTreeMap<u32, Loss>> = rows.into_iter().map(loss).collect();
+        lost.ok_or_else(|| Fault::damaged("nobody can read what it has lost before"))
+    }
+
+    fn read_own(&self) -> Result<BTreeMap<Row, Bytes>, Fault> {
+        let mut own = BTreeMap::new();
+        for kind in RowKind::ALL.into_iter().filter(|kind| kind.is_own()) {
+            // One byte, and not a whole range: whatever partition such a row may name.
+            let rows = fenced(|| {
+                let rows =
+                    self.tree.range([kind as u8].as_slice()..[kind as u8 + 1].as_slice(), lsm_tree::SeqNo::MAX, None);
+                rows.map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()
+            })?;
+            for (name, value) in rows {
+                let row = Row::decode(&Bytes::from(name))
+                    .ok_or_else(|| Fault::damaged("a row of the node's own has no name"))?;
+                own.insert(row, Bytes::copy_from_slice(&value));
+            }
+        }
+        Ok(own)
+    }
+
+    /// The node's own rows, and what is lost, as the ledger keeps them.
+    pub(super) fn own(&self) -> Vec<(Bytes, Bytes)> {
+        let own = self.own.iter().map(|(row, value)| (row.encode(), value.clone()));
+        own.chain(self.lost.iter().map(lost_row)).collect()
+    }
+
+    /// Goes on without some of what was there: the node's own rows come from the ledger, and what is lost is refused from
+    /// now on, with all that was lost before. The tree stands for `cut` at least. Durable with the next flush.
+    pub(super) fn lose(&mut self, ledger: &Ledger, cut: LogPosition, lost: Vec<Loss>) -> Result<(), Fault> {
+        self.applied = self.applied.max(cut);
+        let at = self.applied.0;
+        fenced(|| {
+            for (name, value) in &ledger.own {
+                self.tree.insert(name.clone(), value.clone(), at);
+            }
+            Ok(())
+        })?;
+        self.own = self.read_own()?;
+        let mut all = self.read_lost()?;
+        let next = all.last_key_value().map_or(0, |(number, _)| number + 1);
+        all.extend((next..).zip(lost));
+        self.lost = Arc::new(all);
+        self.keys = self.count_keys();
+        fenced(|| {
+            for (name, value) in self.lost.iter().map(lost_row) {
+                self.tree.insert(name, value, at);
+            }
+            self.tree.insert(APPLIED, applied_row(self.applied, self.keys), at);
+            Ok(())
+        })
+    }
+
+    /// Counts keys one by one, for a tree that has lost some, or never counted them.
+    fn count_keys(&self) -> u64 {
+        let (mut keys, names) = (0, [RowKind::Data as u8].as_slice()..[RowKind::Data as u8 + 1].as_slice());
+        // What a table has taken with it is not counted. What stands around such a hole is, since it will be read again.
+        let _ = fenced(|| {
+            for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
+                let (_, value) = row.into_inner()?;
+                keys += u64::from(Record::decode(Bytes::from(value)).is_some_and(|record| !record.is_deleted()));
+            }
+            Ok(())
+        });
+        keys
+    }
+
+    /// The tree as of now. Until it is dropped, flushes and compactions must keep every row that a newer one hides.
+    pub fn moment(&self) -> Moment {
+        Moment {
+            tree: self.tree.clone(),
+            folder: self.folder.clone(),
+            troubles: self.troubles.clone(),
+            lost: Arc::clone(&self.lost),
+            position: self.applied,
+        }
+    }
+
+    /// A second handle, for the thread that flushes and compacts.
+    pub fn inner(&self) -> AnyTree {
+        self.tree.clone()
+    }
+
+    /// Bytes in the memtable that takes the next batch.
+    pub fn memtable_bytes(&self) -> u64 {
+        fenced(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
+    }
+
+    /// How many exchanged memtables wait to be flushed.
+    pub fn memtables_waiting(&self) -> usize {
+        fenced(|| Ok(self.tree.sealed_memtable_count())).unwrap_or(0)
+    }
+
+    /// Overlapping tables at the top of the tree: more of them mean slower reads, and compaction that lags.
+    pub fn overlapping_tables(&self) -> usize {
+        fenced(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
+    }
+
+    /// Bytes of all tables.
+    pub fn table_bytes(&self) -> u64 {
+        fenced(|| Ok(self.tree.disk_space())).unwrap_or(0)
+    }
+
+    /// How many keys have a value.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Exchanges the memtable: what was applied so far can be flushed as one consistent cut. False when it is empty.
+    pub fn exchange_memtable(&mut self) -> bool {
+        fenced(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
+    }
+}
+
+/// The library's tree in this folder, to be opened.
+pub(super) fn library(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
+    let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
+    // Counters of their own: they number the library's versions, not our rows.
+    let counter = SequenceNumberCounter::default;
+    let config = lsm_tree::Config::new(folder, counter(), counter())
+        .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
+        .filter_policy(FilterPolicy::all(bloom));
+    match options.compress {
+        true => config,
+        false => config.data_block_compression_policy(CompressionPolicy::all(CompressionType::None)),
+    }
+}
+
+fn applied_row(applied: LogPosition, keys: u64) -> [u8; 16] {
+    (u128::from(applied.0) | u128::from(keys) << 64).to_le_bytes()
+}
+
+fn lost_row((number, loss): (&u32, &Loss)) -> (Bytes, Bytes) {
+    (lost_name(*number), loss.encode().into())
+}
+
+fn lost_name(number: u32) -> Bytes {
+    [LOST, &number.to_be_bytes()].concat().into()
+}
+
+/// Refuses a tree of another format, and marks a new one as ours. Returns the position that it stands for, and how many
+/// keys have a value if it says so.
+fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenError> {
+    let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
+        let row = fenced(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
+        Ok(row.map(|row| row.iter().rev().fold(0, |number, &byte| number << 8 | u128::from(byte))))
+    };
+    match number(FORMAT_ROW)? {
+        Some(theirs) if theirs != u128::from(FORMAT) => {
+            return Err(TreeOpenError::Format { theirs: u32::try_from(theirs).unwrap_or(u32::MAX) });
+        }
+        Some(_) => {}
+        None if number(APPLIED_OF_FORMAT_1)?.is_some() => return Err(TreeOpenError::Format { theirs: 1 }),
+        // It becomes durable with the first rows, in one flush.
+        None => drop(fenced(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
+    }
+    let Some(row) = fenced(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else { return Ok((LogPosition::ZERO, None)) };
+    let part = |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("eight bytes")));
+    let applied = part(0).ok_or_else(|| Fault::damaged("its position cannot be read"))?;
+    Ok((LogPosition(applied), part(8)))
+}
+
+impl Tree for LsmTree {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        if row.range.kind.is_own() {
+            return Ok(self.own.get(row).cloned().map(RowValue::Bytes));
+        }
+        let mut name = self.name.borrow_mut();
+        name.clear();
+        row.put(&mut *name);
+        if self.lost.values().any(|loss| loss.takes(row.range, &name, &name)) {
+            return Err(StoreError::Corrupt);
+        }
+        if let Some(record) = self.cache.borrow().get(&name[..]) {
+            return Ok(Some(RowValue::Record(record.clone())));
+        }
+        // Here the newest row is the only one that matters.
+        let found = fenced(|| self.tree.get(&name[..], lsm_tree::SeqNo::MAX));
+        let found =
+            found.map_err(|fault| unreadable(&self.tree, &self.folder, &self.troubles, [&name, &name], &fault))?;
+        let Some(found) = found else { return Ok(None) };
+        let value = decode(row.range.kind, Bytes::from(found))?;
+        if let RowValue::Record(record) = &value {
+            self.cache.borrow_mut().insert(Bytes::copy_from_slice(&name), record.clone());
+        }
+        Ok(Some(value))
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        if !range.kind.is_own() {
+            return self.moment().scan(range, after, bytes_max);
+        }
+        let mut piece = Piece::default();
+        let from = after.map_or(Bound::Included(Bytes::new()), |after| Bound::Excluded(after.clone()));
+        let rows = self.own.range((from.map(|key| range.row(key)), Bound::Unbounded));
+        for (row, value) in rows.take_while(|(row, _)| row.range == range) {
+            if piece.push(row.key.clone(), RowValue::Bytes(value.clone()), bytes_max) {
+                break;
+            }
+        }
+        Ok(piece)
+    }
+
+    fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
+        let TreeBatch { rows, applied, keys_more } = batch;
+        let keys = self.keys.saturating_add_signed(keys_more);
+        let (tree, cache, own) = (&self.tree, self.cache.get_mut(), &mut self.own);
+        let write = || {
+            for (row, value) in rows {
+                let name = row.encode();
+                match value {
+                    Some(RowValue::Record(record)) => {
+                        let bytes = record.encode();
+                        // The cache shares the row's bytes, not the read buffer that the value came in.
+                        cache.insert(name.clone(), Record::decode(bytes.clone()).expect("encoded just now"));
+                        tree.insert(name, bytes, applied.0);
+                    }
+                    Some(RowValue::Bytes(bytes)) => {
+                        if row.range.kind.is_own() {
+                            own.insert(row, bytes.clone());
+                        }
+                        tree.insert(name, bytes, applied.0);
+                    }
+                    None => {
+                        cache.remove(&name);
+                        own.remove(&row);
+                        tree.remove(name, applied.0);
+                    }
+                }
+            }
+            tree.insert(APPLIED, applied_row(applied, keys), applied.0);
+            Ok(())
+        };
+        fenced(write).map_err(|_| StoreError::Io)?;
+        (self.applied, self.keys) = (applied, keys);
+        Ok(())
+    }
+
+    fn cut(&self) -> Result<LogPosition, StoreError> {
+        Ok(self.applied)
+    }
+
+    fn lost(&self) -> Vec<LostRows> {
+        let lost =
+            |(&number, loss): (&u32, &Loss)| LostRows { number, first: loss.first.clone(), last: loss.last.clone() };
+        self.lost.iter().map(lost).collect()
+    }
+
+    fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
+        let mut lost = BTreeMap::clone(&self.lost);
+        let concerned: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
+        let write = || {
+            for &number in &concerned {
+                if off.is_all {
+                    let loss = lost.remove(&number).expect("it is one of them");
+                    self.tree.remove(lost_name(number), at.0);
+                    self.troubles.end_at(TroubleKind::Damaged, &loss.file);
+                } else {
+                    let loss = lost.get_mut(&number).expect("it is one of them");
+                    loss.written_off.extend(&off.partitions);
+                    self.tree.insert(lost_name(number), loss.encode(), at.0);
+                }
+            }
+            Ok(())
+        };
+        fenced(write).map_err(|_| StoreError::Io)?;
+        self.lost = Arc::new(lost);
+        Ok(())
+    }
+}
+
+/// What a row of this kind holds. Bytes that no record has are outside input, since a disk may return anything.
+fn decode(kind: RowKind, bytes: Bytes) -> Result<RowValue, StoreError> {
+    if !kind.holds_records() {
+        return Ok(RowValue::Bytes(Bytes::copy_from_slice(&bytes)));
+    }
+    let record = Record::decode(bytes).ok_or(StoreError::Corrupt)?;
+    Ok(RowValue::Record(record.detached(COPY_BELOW)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::durable::Fact;
+    use quorate_core::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
+    use quorate_core::version::{Actor, Content, Dot, Hlc, Version};
+
+    const OPTIONS: LsmOptions =
+        LsmOptions { record_cache_bytes: 4_096, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
+
+    fn row(name: &str) -> Row {
+        RowRange::data(GroupId(0), PartitionId(3)).row(Bytes::copy_from_slice(name.as_bytes()))
+    }
+    fn boot() -> Row {
+        Fact::Boot(Boot(0)).row()
+    }
+    fn record(ticks: u64, value: Option<&str>) -> RowValue {
+        let actor = Actor { node: NodeId(2), incarnation: Incarnation(9) };
+        let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), dot: Dot { actor, sequence: ticks } };
+        let content =
+            value.map_or(Content::Tombstone, |value| Content::Value(Bytes::copy_from_slice(value.as_bytes())));
+        RowValue::Record(Record::stamped(version, content))
+    }
+    fn bytes(text: &'static str) -> Option<RowValue> {
+        Some(RowValue::Bytes(Bytes::from_static(text.as_bytes())))
+    }
+    fn apply(tree: &mut LsmTree, position: u64, rows: &[(Row, Option<RowValue>)]) {
+        tree.apply(TreeBatch { rows: rows.to_vec(), applied: LogPosition(position), keys_more: 0 }).unwrap();
+    }
+    fn flush(tree: &mut LsmTree) {
+        assert!(tree.exchange_memtable());
+        let inner = tree.inner();
+        inner.flush(&inner.get_flush_lock(), u64::MAX).unwrap();
+    }
+
+    #[test]
+    fn a_reopened_tree_holds_exactly_the_last_flushed_cut() {
+        let folder = tempfile::tempdir().unwrap();
+        {
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            assert_eq!(tree.cut().unwrap(), LogPosition::ZERO);
+            let rows =
+                [(row("a"), Some(record(1, Some("one")))), (row("b"), Some(record(2, None))), (boot(), bytes("x"))];
+            apply(&mut tree, 3, &rows);
+            flush(&mut tree);
+            apply(&mut tree, 9, &[(row("a"), Some(record(5, Some("five")))), (row("b"), None), (boot(), bytes("y"))]);
+            assert_eq!(tree.get(&row("a")).unwrap(), Some(record(5, Some("five"))));
+            assert_eq!(tree.get(&row("b")).unwrap(), None);
+        }
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        assert_eq!(tree.cut().unwrap(), LogPosition(3));
+        assert_eq!(tree.get(&row("a")).unwrap(), Some(record(1, Some("one"))));
+        assert_eq!(tree.get(&row("b")).unwrap(), Some(record(2, None)));
+        assert_eq!(tree.get(&boot()).unwrap(), bytes("x"), "all rows are of one cut");
+    }
+
+    #[test]
+    fn a_tree_that_never_counted_its_keys_counts_them_once() {
+        let folder = tempfile::tempdir().unwrap();
+        {
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            let rows = [("a", Some("one")), ("b", None), ("c", Some("two"))];
+            apply(&mut tree, 3, &rows.map(|(name, value)| (row(name), Some(record(1, value)))));
+            // As the row was before.
+            tree.tree.insert(APPLIED, 3u64.to_le_bytes(), 3);
+            flush(&mut tree);
+        }
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        assert_eq!((tree.cut().unwrap(), tree.keys()), (LogPosition(3), 2));
+    }
+
+    #[test]
+    fn the_cut_survives_compaction_and_what_was_deleted_stays_away() {
+        let folder = tempfile::tempdir().unwrap();
+        {
+            let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+            for position in 1..=8 {
+                let gone = (row("gone"), (position < 4).then(|| record(position, Some("old"))));
+                apply(&mut tree, position, &[(row("k"), Some(record(position, Some("v")))), gone]);
+                flush(&mut tree);
+            }
+            tree.inner().major_compact(64 << 20, u64::MAX).unwrap();
+        }
+        let tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        assert_eq!(tree.cut().unwrap(), LogPosition(8));
+        assert_eq!(tree.get(&row("k")).unwrap(), Some(record(8, Some("v"))));
+        assert_eq!(tree.get(&row("gone")).unwrap(), None);
+    }
+
+    #[test]
+    fn a_small_cache_never_shows_an_older_record() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        let value = "x".repeat(200);
+        for round in 1..=4u64 {
+            for name in 0..100 {
+                let position = round * 100 + name;
+                apply(&mut tree, position, &[(row(&format!("k{name}")), Some(record(position, Some(&value))))]);
+            }
+            flush(&mut tree);
+        }
+        for name in 0..100 {
+            assert_eq!(tree.get(&row(&format!("k{name}"))).unwrap(), Some(record(400 + name, Some(&value))));
+        }
+        assert!(tree.cache.borrow().weight() <= OPTIONS.record_cache_bytes);
+    }
+
+    #[test]
+    fn a_moment_shows_what_was_there_then() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        apply(&mut tree, 1, &[(row("a"), Some(record(1, Some("one")))), (row("b"), Some(record(1, Some("one"))))]);
+        let moment = tree.moment();
+        apply(&mut tree, 2, &[(row("a"), Some(record(2, Some("two")))), (row("b"), None)]);
+        apply(&mut tree, 3, &[(row("aa"), Some(record(3, Some("three"))))]);
+        assert!(tree.exchange_memtable());
+        // A flush that keeps what the moment sees, as the store asks it to.
+        let inner = tree.inner();
+        inner.flush(&inner.get_flush_lock(), 0).unwrap();
+        let then = moment.scan(row("").range, None, u32::MAX).unwrap();
+        let name = |name: &'static str| Bytes::from_static(name.as_bytes());
+        assert_eq!(then.rows, [(name("a"), record(1, Some("one"))), (name("b"), record(1, Some("one")))]);
+        let now = tree.scan(row("").range, None, u32::MAX).unwrap();
+        assert_eq!(now.rows, [(name("a"), record(2, Some("two"))), (name("aa"), record(3, Some("three")))]);
+    }
+
+    #[test]
+    fn a_tree_of_another_format_is_refused_by_its_number() {
+        for (name, value, theirs) in
+            [(APPLIED_OF_FORMAT_1, &[7u8; 8][..], 1), (FORMAT_ROW, &99u32.to_le_bytes()[..], 99)]
+        {
+            let folder = tempfile::tempdir().unwrap();
+            {
+                let counter = SequenceNumberCounter::default;
+                let tree = lsm_tree::Config::new(folder.path(), counter(), counter()).open().unwrap();
+                tree.insert(name, value, 7);
+                tree.rotate_memtable();
+                tree.flush(&tree.get_flush_lock(), 8).unwrap();
+            }
+            let error = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).err().unwrap();
+            assert!(matches!(error, TreeOpenError::Format { theirs: found } if found == theirs), "{error}");
+            let words = format!("it is written in format {theirs} and this version reads format {FORMAT}");
+            assert!(error.to_string().starts_with(&words), "{error}");
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_record_are_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
+        apply(&mut tree, 1, &[(row("a"), bytes("no record"))]);
+        assert_eq!(tree.get(&row("a")), Err(StoreError::Corrupt));
+        assert_eq!(tree.scan(row("").range, None, 1), Err(StoreError::Corrupt));
+    }
+}

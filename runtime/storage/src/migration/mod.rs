@@ -1,0 +1,186 @@
+//! Migration of a data directory from format 1 (release 303aaef) to the current formats.
+//!
+//! 1. **Build** a new tree in `tree/migration` and a new log in `log/migration`, sync them, and read the tree back.
+//!    The old files are only read. After a crash or an error the partial copy is deleted and the build starts again;
+//!    release 303aaef can still run on the directory.
+//! 2. **Commit** by renaming `log/migration` to `log/migration.new`. Releases 303aaef and c59d46f delete `log/*.new`
+//!    as a file when they start, and stop if that fails, so neither can write to a half-installed directory.
+//! 3. **Install**: delete the old files and move the new ones into their place. Every step can be repeated, and the
+//!    next start continues after a crash. Deleting `log/migration.new` ends the migration.
+//!
+//! Each copy is built inside the folder that it replaces, because `log` and `tree` may be on different file systems.
+//! The migration needs free space for a second copy of the data, and memory for one memtable and the caches.
+
+mod build;
+mod install;
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use quorate_console::format::{grouped, show, size};
+use quorate_console::info;
+use quorate_core::durable::IdentityRecord;
+use quorate_core::store::OpenError;
+use quorate_core::wal::{self, Lost};
+
+use crate::disk::{DirectoryError, DirectoryLock, is_passing};
+use crate::format_1::{OldStore, Summary};
+use crate::marker;
+use crate::read_only::LogView;
+use crate::recovery::{DiskOptions, StartError};
+use crate::reserve::Space;
+
+/// How far a data directory is from the current formats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It is empty or needs no migration.
+    Current,
+    /// It has format 1.
+    Pending,
+    /// A migration was interrupted after its commit.
+    Committed,
+}
+
+/// A locked data directory of format 1, ready to be migrated.
+pub struct Migration {
+    layout: Layout,
+    old: OldStore,
+    summary: Summary,
+    _lock: DirectoryLock,
+}
+
+/// The folders that a migration works in.
+struct Layout {
+    data_dir: PathBuf,
+    log: PathBuf,
+    tree: PathBuf,
+    new_log: PathBuf,
+    new_tree: PathBuf,
+    /// The name of `new_log` from the commit on.
+    committed_log: PathBuf,
+}
+
+impl Stage {
+    /// Finds out the stage without writing anything.
+    ///
+    /// # Errors
+    /// The log cannot be read, or has a format that this release does not know.
+    pub(super) fn of(data_dir: &Path) -> Result<Self, StartError> {
+        let layout = Layout::of(data_dir);
+        if layout.committed_log.is_dir() {
+            return Ok(Self::Committed);
+        }
+        let mut log = LogView::new(&layout.log);
+        match wal::foreign_format(&mut log) {
+            Ok(None) => Ok(Self::Current),
+            Ok(Some(1)) => Ok(Self::Pending),
+            Ok(Some(theirs)) => Err(OpenError::Log(wal::OpenError::Format { theirs }).into()),
+            Err(error) => Err(log.explain(OpenError::Log(error))),
+        }
+    }
+}
+
+impl Migration {
+    /// Opens a data directory that has to be migrated, or returns `None`. A committed migration is finished here.
+    pub fn open(data_dir: &Path, options: &DiskOptions) -> Result<Option<Self>, StartError> {
+        if Stage::of(data_dir)? == Stage::Current {
+            return Ok(None);
+        }
+        let layout = Layout::of(data_dir);
+        let lock = DirectoryLock::acquire(&layout.log)?;
+        // Another process may have got further before it released the lock.
+        match Stage::of(data_dir)? {
+            Stage::Current => Ok(None),
+            Stage::Committed => {
+                install::install(&layout, &options.tree)?;
+                info!(ev = "disk.migrate", "finished the interrupted migration of {}", data_dir.display());
+                Ok(None)
+            }
+            Stage::Pending => {
+                let old = OldStore::open(data_dir, &layout.tree, &options.tree)?;
+                let summary = old.summary()?;
+                Ok(Some(Self { layout, old, summary, _lock: lock }))
+            }
+        }
+    }
+
+    /// Whose data it is; `None` if the node never stored its identity.
+    pub fn identity(&self) -> Option<&IdentityRecord> {
+        self.summary.node.as_ref().map(|node| &node.identity)
+    }
+
+    /// Acknowledged records of the old log that cannot be read.
+    pub fn lost(&self) -> &[Lost] {
+        &self.summary.lost
+    }
+
+    /// Migrates the directory.
+    ///
+    /// # Panics
+    /// If records are [lost](Self::lost): the new log would no longer show the loss.
+    pub fn run(self, options: &DiskOptions) -> Result<(), StartError> {
+        let Self { layout, old, summary, _lock } = self;
+        assert!(summary.lost.is_empty(), "a migration must not hide lost records");
+        let Some(node) = &summary.node else {
+            // The log holds only a torn first write, which acknowledged nothing.
+            return install::delete_segments(&layout.log).map_err(|error| layout.failed(error));
+        };
+        let (begun, shown) = (Instant::now(), layout.data_dir.display());
+        install::discard(&layout).map_err(|error| layout.failed(error))?;
+        check_space(&layout.data_dir, summary.bytes)?;
+        let (bytes, formats) = (size(summary.bytes), marker::current());
+        info!(ev = "disk.migrate", "migrating {shown} ({bytes}) from format 1 to {formats}");
+        let rows = build::build(&layout, &old, &summary, node, options).inspect_err(|_| {
+            // This frees space early. If it fails, the next attempt deletes the partial copy.
+            let _ = install::discard(&layout);
+        })?;
+        drop(old);
+        install::commit(&layout).map_err(|error| layout.failed(error))?;
+        install::install(&layout, &options.tree)?;
+        let (records, took) = (grouped(rows), show(begun.elapsed()));
+        info!(
+            ev = "disk.migrate",
+            "migrated {shown}: {records} records in {took}; release 303aaef can no longer open it"
+        );
+        Ok(())
+    }
+}
+
+impl Layout {
+    fn of(data_dir: &Path) -> Self {
+        let (log, tree) = (data_dir.join("log"), data_dir.join("tree"));
+        Self {
+            data_dir: data_dir.to_owned(),
+            new_log: log.join("migration"),
+            new_tree: tree.join("migration"),
+            committed_log: log.join("migration.new"),
+            log,
+            tree,
+        }
+    }
+
+    fn failed(&self, cause: io::Error) -> StartError {
+        failed(&self.data_dir, cause).into()
+    }
+}
+
+/// Fails if the disk has no room for a copy of `bytes` of data, so that retries do not fill it again and again.
+pub fn check_space(data_dir: &Path, bytes: u64) -> Result<(), DirectoryError> {
+    let layout = Layout::of(data_dir);
+    let Some(Space { free_bytes, .. }) = Space::around(&layout.tree) else { return Ok(()) };
+    // The partial copy of an interrupted attempt is deleted first, which frees an unknown amount.
+    if free_bytes >= bytes || layout.new_tree.exists() {
+        return Ok(());
+    }
+    let (needed, free) = (size(bytes), size(free_bytes));
+    let reason = format!("a copy of its data needs about {needed}, and only {free} are free");
+    Err(failed(data_dir, io::Error::new(ErrorKind::StorageFull, reason)))
+}
+
+/// A failure to write the new copy. It never counts as damage, since the data itself is intact.
+fn failed(data_dir: &Path, cause: io::Error) -> DirectoryError {
+    let kind = if is_passing(&cause) { ErrorKind::StorageFull } else { cause.kind() };
+    let source = io::Error::new(kind, format!("{cause}; no data was lost, and the migration can be tried again"));
+    DirectoryError::Io { operation: "migrate", path: data_dir.to_owned(), source }
+}

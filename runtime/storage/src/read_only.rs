@@ -1,0 +1,148 @@
+//! Read-only views of a log and a tree.
+//!
+//! Opening either one normally writes to it: log recovery seals the tail, and the LSM library deletes the files that
+//! its manifest does not list. These views take no lock and leave every file as it is, so they are safe on the data
+//! directory of a running node. What they read there may be out of date or inconsistent.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_core::wal::{Disk, DiskError, SegmentId};
+
+use crate::disk::{DirectoryError, segment_of};
+use crate::recovery::{StartError, TABLES, is_table, is_tree_file};
+
+/// The segments in a directory as a [`Disk`] that discards all changes. A missing directory is an empty log.
+pub(super) struct LogView {
+    folder: PathBuf,
+    /// The cause of the last [`DiskError`].
+    failure: Option<DirectoryError>,
+}
+
+/// A temporary folder of symbolic links to the files of a tree. The library deletes links there, never the files.
+pub(super) struct TreeView {
+    folder: PathBuf,
+}
+
+impl LogView {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self { folder: folder.to_owned(), failure: None }
+    }
+
+    /// Replaces an error by its cause if reading this log failed, since [`DiskError`] names neither file nor reason.
+    pub(super) fn explain(&mut self, error: impl Into<StartError>) -> StartError {
+        self.failure.take().map_or_else(|| error.into(), StartError::Directory)
+    }
+
+    fn path(&self, segment: SegmentId) -> PathBuf {
+        self.folder.join(format!("{segment}.wal"))
+    }
+
+    fn failed(&mut self, path: PathBuf, source: io::Error) -> DiskError {
+        self.failure = Some(DirectoryError::Io { operation: "read", path, source });
+        DiskError::Io
+    }
+}
+
+impl Disk for LogView {
+    fn list(&mut self) -> Result<Vec<SegmentId>, DiskError> {
+        let names = names_in(&self.folder).map_err(|error| self.failed(self.folder.clone(), error))?;
+        Ok(names.iter().filter_map(|name| segment_of(name)).collect())
+    }
+
+    fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError> {
+        let path = self.path(segment);
+        fs::metadata(&path).map(|metadata| metadata.len()).map_err(|error| self.failed(path, error))
+    }
+
+    fn read(&mut self, segment: SegmentId, offset: u64, bytes: usize) -> Result<Bytes, DiskError> {
+        let path = self.path(segment);
+        let mut buffer = Vec::with_capacity(bytes);
+        let read = File::open(&path).and_then(|mut file| {
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(bytes as u64).read_to_end(&mut buffer)
+        });
+        read.map(|_| buffer.into()).map_err(|error| self.failed(path, error))
+    }
+
+    fn create(&mut self, _: SegmentId) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn recycle(&mut self, _: SegmentId, _: SegmentId) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn delete(&mut self, _: SegmentId) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn write(&mut self, _: SegmentId, _: u64, _: &[Bytes]) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn sync(&mut self, _: SegmentId) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+impl TreeView {
+    /// Links the files of the tree in `tree`. A missing tree gives an empty folder.
+    pub(super) fn of(tree: &Path) -> Result<Self, DirectoryError> {
+        let failed = |operation, path: &Path| {
+            let path = path.to_owned();
+            move |source| DirectoryError::Io { operation, path, source }
+        };
+        let temporary = std::env::temp_dir();
+        let view = Self::create_in(&temporary).map_err(failed("make a temporary folder in", &temporary))?;
+        view.link(tree).map_err(failed("read", tree))?;
+        Ok(view)
+    }
+
+    /// The folder to open in place of the tree's own.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    fn create_in(temporary: &Path) -> io::Result<Self> {
+        let folder = temporary.join(format!("quorate-inspect-{:016x}", getrandom::u64()?));
+        DirBuilder::new().mode(0o700).create(&folder)?;
+        Ok(Self { folder })
+    }
+
+    fn link(&self, tree: &Path) -> io::Result<()> {
+        let tree = std::path::absolute(tree)?;
+        for name in names_in(&tree)? {
+            if is_tree_file(&name) && tree.join(&name).is_file() {
+                // Copied: they are small, and a running node replaces them.
+                fs::copy(tree.join(&name), self.folder.join(&name))?;
+            }
+        }
+        let (tables, links) = (tree.join(TABLES), self.folder.join(TABLES));
+        fs::create_dir(&links)?;
+        for name in names_in(&tables)? {
+            if is_table(&name) && tables.join(&name).is_file() {
+                symlink(tables.join(&name), links.join(&name))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TreeView {
+    fn drop(&mut self) {
+        // What is left behind is a few links in the system's temporary folder.
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+/// The names of the entries of a folder; none if it does not exist.
+pub(super) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
+    }
+}

@@ -1,0 +1,121 @@
+//! Lost disks and machines: forced recovery, `remove --lost`, and key listings meanwhile.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::harness::{Machines, quorate, until};
+
+fn cluster(machines: &Machines, words: &[&str]) -> (i32, String) {
+    quorate(machines.folder.path(), &[&["cluster"], words, &["--admin", &machines.admins[0]]].concat())
+}
+
+/// Writes keys of every mode through the first node.
+fn fill(machines: &Machines, tag: &str) -> BTreeSet<String> {
+    let keys = (0..10).flat_map(|at| ["", "lin:", "sib:", "cas:"].map(|prefix| format!("{prefix}{tag}{at}")));
+    keys.inspect(|key| until("the write is acknowledged", || machines.say(0, &format!("SET {key} v")) == "+OK"))
+        .collect()
+}
+
+/// The keys that `quorate keys` prints, each once; `None` if it reports that some may be missing.
+fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
+    let (code, output) = quorate(machines.folder.path(), &["keys", "--addr", &machines.clients[0]]);
+    if code != 0 {
+        assert!(code == 75 && output.contains("may be incomplete"), "{code}: {output}");
+        return None;
+    }
+    let keys: BTreeSet<String> = output.lines().map(str::to_owned).collect();
+    assert_eq!(keys.len(), output.lines().count(), "no key is printed twice");
+    Some(keys)
+}
+
+/// Waits for a listing that succeeds, and checks it.
+fn assert_listed(machines: &Machines, keys: &BTreeSet<String>) {
+    until("a listing succeeds", || listed(machines).inspect(|listed| assert_eq!(listed, keys)).is_some());
+}
+
+fn wipe(machines: &mut Machines, at: usize, name: &str) {
+    machines.kill(at);
+    fs::remove_dir_all(machines.folder.path().join(format!("{name}.data"))).unwrap();
+}
+
+#[test]
+fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let keys = fill(&machines, "k");
+    for _ in 0..2 {
+        assert_eq!(cluster(&machines, &["repair"]).0, 0);
+        machines.kill(0);
+        wipe(&mut machines, 1, "n2");
+        wipe(&mut machines, 2, "n3");
+        for (at, name) in ["n1", "n2", "n3"].into_iter().enumerate() {
+            machines.serve_with(at, name, &[]);
+        }
+        machines.wait_for_status("it advises recovery", |_, output| output.contains("quorate cluster recover n1"));
+        let (code, output) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
+        assert!(code == 2 && output.contains("runs on its own data"), "{output}");
+        let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
+        assert!(code == 0 && output.contains("RECOVERED"), "{output}");
+        for key in &keys {
+            until("the key is back", || machines.say(1, &format!("GET {key}")) == "$1 v");
+        }
+        until("all three vote again", || machines.ask(0, "/v1/members").matches(r#""votes":true"#).count() == 3);
+    }
+}
+
+#[test]
+fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3", "n4"]);
+    let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
+    assert!(code == 2 && output.contains("n4 is running"), "{output}");
+    for at in [0, 3] {
+        until("the node refuses too", || machines.say(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running"));
+    }
+    assert!(!machines.ask(0, "/v1/members").contains(r#""leaving":true"#));
+    machines.kill(3);
+    let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "120s"]);
+    assert!(code == 0 && output.contains("GONE"), "{output}");
+}
+
+#[test]
+fn key_listing_is_complete_or_fails() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let mut keys = fill(&machines, "a");
+    assert_listed(&machines, &keys);
+
+    // n3 misses writes, and is listed from before it has them.
+    machines.kill(2);
+    keys.extend(fill(&machines, "b"));
+    assert_listed(&machines, &keys);
+    machines.serve_with(2, "n3", &[]);
+    assert_listed(&machines, &keys);
+    machines.wait_for_status("n3 is in sync", |_, output| output.starts_with("OK"));
+
+    // A node with an empty disk lists nothing, before it is admitted and while it is rebuilt.
+    wipe(&mut machines, 1, "n2");
+    machines.serve_with(1, "n2", &[]);
+    machines.wait_for_status("n2 asks", |_, output| output.contains("quorate cluster replace n2"));
+    assert!(machines.say(1, "SCAN 0").starts_with("-TRYAGAIN"));
+    assert_listed(&machines, &keys);
+    machines.kill(2);
+    assert_eq!(listed(&machines), None, "one replica of three may have missed a write");
+    machines.serve_with(2, "n3", &[]);
+    until("n2 lists its replicas again", || {
+        machines.say(0, "Q.ADMIT n2");
+        let page = machines.say(1, "SCAN 0 COUNT 10000");
+        let is_refused = page.starts_with("-TRYAGAIN");
+        assert!(is_refused || keys.iter().all(|key| page.split(' ').any(|word| word == key)), "{page}");
+        !is_refused
+    });
+}
+
+#[test]
+fn scan_shows_a_chain_write_as_soon_as_it_is_acknowledged() {
+    let machines = Machines::start_small(&["n1"]);
+    for round in 0..10 {
+        let scan = format!("SCAN 0 MATCH cas:{round} COUNT 10000");
+        until("the write is acknowledged", || machines.say(0, &format!("SET cas:{round} v")) == "+OK");
+        assert!(machines.say(0, &scan).ends_with(&format!("cas:{round}")));
+        assert_eq!(machines.say(0, &format!("DEL cas:{round}")), ":1");
+        assert!(machines.say(0, &scan).ends_with("*0"));
+    }
+}

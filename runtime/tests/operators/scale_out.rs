@@ -1,0 +1,55 @@
+//! Adding several nodes: each gets an id of its own, in whatever order they start and are added.
+
+use serde_json::Value;
+
+use crate::harness::{Machines, quorate, until};
+
+fn ids(machines: &Machines) -> Vec<u64> {
+    let report: Value = serde_json::from_str(&machines.ask(0, "/v1/members")).unwrap();
+    report["members"].as_array().unwrap().iter().map(|member| member["id"].as_u64().unwrap()).collect()
+}
+
+fn add(machines: &Machines, name: &str) {
+    // Nodes that were offered the same id by different seeds are each seen by some members only.
+    let asks = |at| machines.ask(at, "/v1/members").contains(&format!("\"{name}\""));
+    until("the node asks", || (0..3).any(asks));
+    let arguments = ["cluster", "add", name, "--within", "60s", "--admin", &machines.admins[0]];
+    let (code, output) = quorate(machines.folder.path(), &arguments);
+    assert_eq!(code, 0, "{output}");
+}
+
+#[test]
+fn nodes_added_one_after_another_all_join() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let seed = machines.peer_address(0);
+    for name in ["n4", "n5", "n6"] {
+        machines.join(name, &seed);
+        add(&machines, name);
+    }
+    until("all are members", || ids(&machines) == [1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
+fn nodes_started_together_all_join() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let seeds = [0, 0, 1].map(|at| machines.peer_address(at));
+    for (name, seed) in ["n4", "n5", "n6"].into_iter().zip(&seeds) {
+        machines.join(name, seed);
+    }
+    ["n5", "n4", "n6"].into_iter().for_each(|name| add(&machines, name));
+    until("all are members", || ids(&machines).len() == 6);
+}
+
+#[test]
+fn node_that_was_stopped_while_another_took_its_id_joins_with_a_new_one() {
+    let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
+    let seed = machines.peer_address(0);
+    let late = machines.join("late", &seed);
+    machines.wait_for_status("it asks", |_, output| output.contains("quorate cluster add late"));
+    machines.kill(late);
+    machines.join("early", &seed);
+    add(&machines, "early");
+    machines.start_again(late);
+    add(&machines, "late");
+    until("both are members", || ids(&machines).len() == 5);
+}

@@ -1,0 +1,55 @@
+//! The status page in a real browser: chromium, or whatever `$CHROMIUM` names. Without one the test says so and passes.
+
+use std::process::{Command, Stdio};
+
+use crate::harness::Machines;
+
+const EVIL: &str = "<img src=x onerror=alert(1)>";
+
+/// The page as the browser holds it after some seconds; `None` without a browser.
+fn browse(url: &str) -> Option<String> {
+    let browser = std::env::var("CHROMIUM").unwrap_or_else(|_| "chromium".to_owned());
+    let profile = tempfile::tempdir().unwrap();
+    let output = Command::new(browser)
+        .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"])
+        .args(["--disable-background-networking", "--disable-component-update", "--virtual-time-budget=4000"])
+        .arg("--dump-dom")
+        .arg(format!("--user-data-dir={}", profile.path().display()))
+        .arg(url)
+        .stderr(Stdio::null())
+        .output();
+    Some(String::from_utf8(output.ok()?.stdout).unwrap())
+}
+
+#[test]
+fn the_page_says_who_is_down_with_script_and_without() {
+    let mut machines = Machines::start_with(&["n1", "n2", "n3"], |file| {
+        file.replace("name = \"quorate\"", &format!("name = {EVIL:?}")).replace("\"lin:\"", &format!("{EVIL:?}"))
+    });
+    machines.kill(2);
+    machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
+    let url = format!("http://{}/ui/", machines.admins[0]);
+    let Some(page) = browse(&url) else {
+        println!("skipped: there is no chromium");
+        return;
+    };
+    assert!(page.contains("<h1 id=\"word\">DEGRADED</h1>"), "{page}");
+    assert!(page.contains("<main id=\"live\">") && page.contains("<main id=\"plain\" hidden=\"\">"), "{page}");
+    let row = |page: &str| page.split("<tr>").find(|row| row.contains(">n3</td>")).unwrap().to_owned();
+    let live = page.split("id=\"live\"").nth(1).unwrap();
+    assert!(row(live).contains("■ down for"), "{live}");
+    assert_eq!(live.matches("class=\"quorum\"").count(), 256, "each partition lacks a copy: {live}");
+    // Without script the browser shows what came, and nothing happens to it.
+    let came = machines.ask(0, "/ui/");
+    let (before, _) = came.split_once("<script").unwrap();
+    let file = machines.folder.path().join("plain.html");
+    std::fs::write(&file, before).unwrap();
+    let plain = browse(&format!("file://{}", file.display())).unwrap();
+    assert!(plain.contains("<h1>DEGRADED: n3 down for") && row(&plain).contains("<td>down</td>"), "{plain}");
+    for page in [&page, &plain] {
+        assert!(
+            !page.contains("<img") && page.contains("&lt;img src=x onerror=alert(1)&gt;"),
+            "names are texts: {page}"
+        );
+    }
+}
