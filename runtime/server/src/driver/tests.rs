@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_core::config::{Founding, Member};
-use quorate_core::effect::{CoordinatorNotice, HintNotice, MembershipNotice, RepairNotice};
+use quorate_core::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
 use quorate_core::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
 use quorate_core::keyspace::{Keyspace, Mode};
+use quorate_core::time::WallTime;
 use tracing_subscriber::layer::SubscriberExt;
 
 use super::*;
 use crate::observe::log_tail::LogTail;
 use crate::observe::metrics::Metrics;
+use crate::view::{ClusterView, MemberView};
 
 fn founding() -> Founding {
     let members = (1..=4).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
