@@ -6,14 +6,14 @@
 //! a preallocated file, the same into a growing file, one record of 100 bytes through the log, and 64 such records in
 //! one batch. Then the processor's share of the log alone, and how fast a log is read back.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::fs::{File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::wal::{Committed, Log, Options};
+use quorate_core::storage::wal::{Committed, Log, Options};
 use quorate_storage::disk::FileDisk;
 
 const FILE_BYTES: u64 = 64 << 20;
@@ -138,7 +138,7 @@ impl Logged {
             let _ = self.log.prepared(result);
         }
         for segment in self.log.release(self.log.synced()) {
-            quorate_core::wal::Disk::delete(&mut self.disk, segment)?;
+            quorate_core::storage::wal::Disk::delete(&mut self.disk, segment)?;
         }
         Ok(time)
     }

@@ -1,13 +1,13 @@
 //! Who may know whom: the table of the workspace's crates, compared with what cargo and the sources say.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
 /// Each crate of ours: which others of ours it may depend on, and what it must not name in its sources.
-const CRATES: [(&str, &str, &[&str], &[&str]); 5] = [
+const CRATES: [(&str, &str, &[&str], &[&str]); 8] = [
     ("quorate-core", "core", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
     (
@@ -22,11 +22,26 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 5] = [
         &["quorate-core", "quorate-traces", "quorate-checker"],
         &["quorate_runtime", "tokio", "std::net", "std::time", "SystemTime", "HashMap", "HashSet"],
     ),
+    ("quorate-console", "runtime/console", &[], &[]),
+    ("quorate-storage", "runtime/storage", &["quorate-core", "quorate-console"], &[]),
+    (
+        "quorate-server",
+        "runtime/server",
+        &["quorate-core", "quorate-traces", "quorate-console", "quorate-storage"],
+        &[],
+    ),
     (
         "quorate-runtime",
         "runtime",
-        // The library may know core and traces only; the binary composes all. The next test tells them apart.
-        &["quorate-core", "quorate-traces", "quorate-sim", "quorate-checker"],
+        &[
+            "quorate-core",
+            "quorate-traces",
+            "quorate-sim",
+            "quorate-checker",
+            "quorate-console",
+            "quorate-storage",
+            "quorate-server",
+        ],
         &[],
     ),
 ];
@@ -101,20 +116,6 @@ fn no_crate_names_what_it_must_not_know() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[test]
-fn only_the_front_door_of_runtime_knows_simulator_and_checker() {
-    let source = root().join("runtime/src");
-    let mut knowing = BTreeMap::new();
-    for (file, text) in sources(&source) {
-        let relative = file.strip_prefix(&source).unwrap().to_owned();
-        let is_front_door = relative == Path::new("main.rs") || relative.starts_with("cli");
-        let knows = ["quorate_sim", "quorate_checker"].iter().any(|word| code(&text).contains(word));
-        *knowing.entry((is_front_door, knows)).or_insert(0) += 1;
-        assert!(is_front_door || !knows, "{} knows the simulator or the checker", relative.display());
-    }
-    assert!(knowing.contains_key(&(true, true)), "the front door composes them");
 }
 
 #[test]

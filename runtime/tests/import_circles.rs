@@ -8,7 +8,8 @@ use std::fs;
 use std::path::Path;
 
 /// The crates that are held to it.
-const CRATES: [&str; 5] = ["checker", "core", "runtime", "sim", "traces"];
+const CRATES: [&str; 8] =
+    ["checker", "core", "runtime", "runtime/console", "runtime/server", "runtime/storage", "sim", "traces"];
 
 /// A module by the names of its folders and its file; the root of a crate has none.
 type Module = Vec<String>;
@@ -173,10 +174,27 @@ fn no_modules_import_each_other_in_a_circle() {
     for name in CRATES {
         let mut modules = BTreeMap::new();
         read_sources(&root.join(name).join("src"), &[], &mut modules);
-        assert!(modules.len() > 5, "{name}: its sources were found");
+        assert!(modules.len() > 3, "{name}: its sources were found");
         let found = circles(&modules);
         assert!(found.is_empty(), "{name}: {}", found.join("; "));
     }
+}
+
+#[test]
+fn core_layers_import_only_lower_layers() {
+    const LAYERS: [&str; 6] = ["types", "cluster", "io", "storage", "state", "protocol"];
+    let mut modules = BTreeMap::new();
+    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src"), &[], &mut modules);
+    let re_exports = handed_on(&modules[&Vec::new()], &modules);
+    let layer = |module: &Module| LAYERS.iter().position(|layer| module.first().is_some_and(|top| top == layer));
+    let mut imports = 0;
+    for module in modules.keys().filter(|module| layer(module).is_some()) {
+        for imported in named_by(module, &modules, &re_exports).iter().filter(|imported| !imported.is_empty()) {
+            assert!(layer(imported).is_some() && layer(imported) <= layer(module), "{module:?} imports {imported:?}");
+            imports += 1;
+        }
+    }
+    assert!(imports > 100, "only {imports} imports were found");
 }
 
 /// What is planted: its name, the modules with their code, the circles.

@@ -2,16 +2,16 @@
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
-use quorate_sim::hunt::{News, Sweep, sweep};
+use quorate_sim::runner::{News, Sweep, sweep};
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Change, DrawOptions, EVENTS_MAX, Property, Session, Stopwatch, VerdictWord, draw, run};
 use quorate_traces::{Do, Fault, FaultRecord, Latency, Op};
 
-fn swept(scenario: Scenario, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::hunt::Summary {
+fn swept(scenario: Scenario, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::runner::Summary {
     swept_with(DrawOptions::of(scenario), seeds, threads)
 }
 
-fn swept_with(options: DrawOptions, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::hunt::Summary {
+fn swept_with(options: DrawOptions, seeds: std::ops::Range<u64>, threads: usize) -> quorate_sim::runner::Summary {
     let may_fail = options.scenario.fails_on_purpose();
     let plan = Sweep { options, seeds, shard: (0, 1), threads, failures_max: None, micros: || 0 };
     sweep(&plan, &|| false, &|news| {
@@ -73,7 +73,7 @@ fn a_long_workload_is_given_the_time_that_it_takes() {
 fn a_sweep_does_not_depend_on_its_threads_or_shards() {
     let one = swept(Scenario::UnsafeQuorum, 0..40, 1);
     assert_eq!(swept(Scenario::UnsafeQuorum, 0..40, 3).digest, one.digest);
-    let mut merged = quorate_sim::hunt::Summary::default();
+    let mut merged = quorate_sim::runner::Summary::default();
     for shard in 0..3 {
         let options = DrawOptions::of(Scenario::UnsafeQuorum);
         let part = Sweep { options, seeds: 0..40, shard: (shard, 3), threads: 1, failures_max: None, micros: || 0 };

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use quorate_core::config::Member;
-use quorate_core::id::NodeId;
+use quorate_core::types::config::Member;
+use quorate_core::types::id::NodeId;
 
 /// See the module's page. None of these has a space in it; empty ones are not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

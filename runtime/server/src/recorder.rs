@@ -17,8 +17,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use quorate_console::{info, warn};
-use quorate_core::input::Input;
-use quorate_core::time::Now;
+use quorate_core::io::input::Input;
+use quorate_core::types::time::Now;
 use quorate_core::{Effects, Node};
 use quorate_traces::{NodeTrace, Step};
 
@@ -100,7 +100,7 @@ fn write_down(lines: &Receiver<String>, waiting: &AtomicUsize, file: impl Write,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::time::{Instant, WallTime};
+    use quorate_core::types::time::{Instant, WallTime};
     use std::io::{BufRead, BufReader, PipeReader};
 
     /// A recorder whose file takes next to nothing until somebody reads it.

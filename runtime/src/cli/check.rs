@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use quorate_checker::levels::eventual::Conflicts;
 use quorate_checker::txn::RegisterOrder;
-use quorate_checker::weaker::eventual::Conflicts;
 use quorate_checker::{
     Asked, Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options,
     Order, Progress, ReadOptions, RunOptions, RunReport, Source, Stop, Value, run,

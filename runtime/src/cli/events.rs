@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::Args;
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{Moment, Session, Told};
 use quorate_traces::MessageName;
 use serde_json::{Value, json};

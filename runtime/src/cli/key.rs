@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_console::format::{lasted, show};
-use quorate_core::version::Version;
+use quorate_core::types::version::Version;
 use serde_json::{Value, json};
 
 use super::error_reply::exit_of;

@@ -178,7 +178,7 @@ impl Diff {
 fn difference(parting: Option<&Parting>) -> Value {
     let show = |moment: &Option<quorate_sim::Moment>| moment.as_ref().map(|moment| moment.to_string());
     let parting = parting.map(|parting| {
-        let node = |(node, fields): &(quorate_core::id::NodeId, Vec<quorate_sim::Difference>)| {
+        let node = |(node, fields): &(quorate_core::types::id::NodeId, Vec<quorate_sim::Difference>)| {
             let fields: Vec<Value> = (fields.iter())
                 .map(|field| json!({"path": field.path, "left": field.left, "right": field.right}))
                 .collect();

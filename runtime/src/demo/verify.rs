@@ -12,7 +12,7 @@ use std::path::Path;
 use quorate_checker::{
     History, KeyId, Kind, Operation, Options, Outcome, Time, Value, Verdict, check_history, describe, read_jsonl,
 };
-use quorate_core::version::Version;
+use quorate_core::types::version::Version;
 
 /// How all other keys are judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{Difference, EVENTS_MAX, Plan, Session, Told, differences};
 
 /// An event, and the fields of nodes that are not as they were before.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::causality::Why;
 use quorate_sim::{Deed, Ending, OpRecord, Plan, Report};
 use quorate_traces::MessageName;

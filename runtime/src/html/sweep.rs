@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_console::format::grouped;
-use quorate_sim::hunt::SeedResult;
-use quorate_sim::tally::Tally;
+use quorate_sim::runner::SeedResult;
+use quorate_sim::summary::Tally;
 use quorate_sim::{Audit, Property};
 use quorate_traces::FaultKind;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@
 //!
 //! State: the tree, and the table that the scrub is reading. What is wrong goes to the board ([`Troubles`]).
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Read};

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::wal::{Disk, DiskError, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
 use crate::alarms::{TroubleKind, Troubles};
 use crate::last_segment::Newest;

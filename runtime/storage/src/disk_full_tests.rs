@@ -3,8 +3,8 @@
 use crate::alarms::TroubleKind;
 use crate::tests::{Rig, merge, row};
 use crate::{StoreOp, StoreOutcome};
-use quorate_core::durable::StoreError;
-use quorate_core::version::{Content, Hlc, Record, Version};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lsm_tree::SeqNo;
 use quorate_console::{debug, warn};
-use quorate_core::durable::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::id::{LogPosition, StoreToken};
-use quorate_core::row::RowRange;
-use quorate_core::store::{Opened, Piece, Store};
-use quorate_core::wal::{Batch, Disk, DiskError, Prepared};
+use quorate_core::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{Opened, Piece, Store};
+use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
+use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_core::types::row::RowRange;
 
 use crate::alarms::{TroubleKind, Troubles};
 use crate::compactor::{Tender, TreeEnd, TreeJob};

@@ -63,9 +63,9 @@ pub use recovery::{DiskOptions, StartError};
 pub use reserve::Space;
 pub use worker::Wake;
 
-use quorate_core::durable::{StoreOp, StoreOutcome};
-use quorate_core::id::{LogPosition, StoreToken};
-use quorate_core::wal::Disk;
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::storage::wal::Disk;
+use quorate_core::types::id::{LogPosition, StoreToken};
 use std::time::Duration;
 
 /// A node's storage of either kind.

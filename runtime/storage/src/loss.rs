@@ -10,8 +10,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use quorate_core::id::{GroupId, PartitionId};
-use quorate_core::row::{RowKind, RowRange};
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 
 /// See the module's page.
@@ -94,7 +94,7 @@ impl fmt::Display for Loss {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::id::{GroupId, PartitionId};
+    use quorate_core::types::id::{GroupId, PartitionId};
 
     fn loss(first: (u8, u16), last: (u8, u16)) -> Loss {
         let name = |(group, partition), key: &'static [u8]| {

@@ -25,7 +25,7 @@
 
 mod snapshot;
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -37,10 +37,10 @@ use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy,
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, Guard, SequenceNumberCounter};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache as RecordCache;
-use quorate_core::durable::{LostRows, StoreError, WrittenOff};
-use quorate_core::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::store::{Piece, Tree, TreeBatch};
-use quorate_core::version::Record;
+use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_core::storage::store::{Piece, Tree, TreeBatch};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::Record;
 
 use crate::alarms::{TroubleKind, Troubles};
 use crate::fault::{Fault, fenced};
@@ -447,9 +447,9 @@ fn decode(kind: RowKind, bytes: Bytes) -> Result<RowValue, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::durable::Fact;
-    use quorate_core::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
-    use quorate_core::version::{Actor, Content, Dot, Hlc, Version};
+    use quorate_core::io::storage_op::Fact;
+    use quorate_core::types::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
+    use quorate_core::types::version::{Actor, Content, Dot, Hlc, Version};
 
     const OPTIONS: LsmOptions =
         LsmOptions { record_cache_bytes: 4_096, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };

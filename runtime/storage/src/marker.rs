@@ -69,5 +69,5 @@ pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
 
 /// The marker of the formats that this release writes.
 pub(super) fn current() -> String {
-    format!("log {}, tree {}", quorate_core::wal::FORMAT, lsm::FORMAT)
+    format!("log {}, tree {}", quorate_core::storage::wal::FORMAT, lsm::FORMAT)
 }

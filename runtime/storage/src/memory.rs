@@ -10,11 +10,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_core::durable::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::id::LogPosition;
-use quorate_core::row::{Row, RowRange, RowValue};
-use quorate_core::store::{Piece, Tree, TreeBatch, carry_out};
-use quorate_core::version::Content;
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{Piece, Tree, TreeBatch, carry_out};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::Content;
 
 /// A value that is longer has a read buffer of its own and is kept as it came; a shorter one is copied out of the
 /// buffer that it shares with other requests.

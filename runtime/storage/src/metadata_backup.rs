@@ -5,7 +5,7 @@
 //! flush they are written here as well, with the position that they stand for. A tree that comes up with less than that
 //! position has been damaged or exchanged, whatever it says itself.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::io;
 use std::path::{Path, PathBuf};
 

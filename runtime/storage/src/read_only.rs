@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_core::wal::{Disk, DiskError, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
 use crate::disk::{DirectoryError, segment_of};
 use crate::recovery::{StartError, TABLES, is_table, is_tree_file};

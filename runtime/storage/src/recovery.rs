@@ -15,15 +15,15 @@
 //! The tree that was found is set aside as `tree.damaged`, never deleted before the next one takes its place there. A
 //! new tree is whole on disk before it gets the name, so a crash at any moment leaves one of the two.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::fs;
 use std::io;
 use std::path::Path;
 
 use quorate_console::{error, warn};
-use quorate_core::durable::{Fact, StoreError};
-use quorate_core::store::{OpenError, Opened, Store, Tree};
-use quorate_core::wal::{self, Disk, DiskError};
+use quorate_core::io::storage_op::{Fact, StoreError};
+use quorate_core::storage::store::{OpenError, Opened, Store, Tree};
+use quorate_core::storage::wal::{self, Disk, DiskError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::alarms::Troubles;

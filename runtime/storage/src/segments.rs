@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use quorate_console::warn;
-use quorate_core::wal::{Disk, DiskError, Prepare, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, Prepare, SegmentId};
 
 use crate::disk::{Claim, DirectoryError};
 use crate::reserve::{Reserve, Space};

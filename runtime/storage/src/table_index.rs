@@ -4,7 +4,7 @@
 //! gone or cannot be opened nobody could say what it had; with the list its loss is a stretch of rows and not the whole
 //! tree. It names the version of the tree that it describes and is worth nothing for any other.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::id::{ClusterId, NodeId};
-use quorate_core::wire::{self, Hello};
+use quorate_core::io::wire::{self, Hello};
+use quorate_core::types::id::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client::poll;

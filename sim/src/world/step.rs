@@ -4,6 +4,7 @@ use super::context::{Context, Said};
 use super::event::Heard;
 use super::machine::host::{Host, Process};
 use super::machine::hosts::Hosts;
+use super::machine::storage::{refused, writes_shown};
 use super::machine::tree::SimTree;
 use super::machine::votes::Promise;
 use super::probes::merkle::sums_told;
@@ -17,9 +18,9 @@ use quorate_core::io::effect::{
     MembershipNotice, Notice, Outcome,
 };
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_core::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{Done, Step, StoreOp, StoreOutcome};
 use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
-use quorate_core::types::non_empty::Several;
+
 use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Content, Record, Sibling, Stamped, Summary};
@@ -470,24 +471,6 @@ fn lost_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, Written)> {
     keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())).map(|key| (key as u32, Written::Vacated)).collect()
 }
 
-/// A node reports writes of these keys as done, one for each step of an operation.
-pub(super) fn writes_shown(cx: &mut Context, node: usize, keys: &[Option<u32>], done: &Several<Done>) {
-    for (key, done) in keys.iter().zip(done.iter()) {
-        let Some(key) = key.map(|key| key as usize) else { continue };
-        match done {
-            Done::Merged { new, .. } => cx.see(Seen::Shown { node, key, held: new }),
-            Done::Minted(minted) => {
-                let held = minted.record.summary();
-                if let Some(seen) = &minted.seen {
-                    cx.see(Seen::Minted { node, key, version: seen.newest(), held: &held });
-                }
-                cx.see(Seen::Shown { node, key, held: &held });
-            }
-            Done::Written | Done::Cleared { .. } | Done::Expired { .. } => {}
-        }
-    }
-}
-
 fn number_of(cx: &Context, key: &Key) -> usize {
     cx.keys.number(key.bytes())
 }
@@ -527,12 +510,5 @@ fn reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: Ca
     cx.see(Seen::Answered { node, call: number, response: &response, cluster });
     if op.is_some() {
         cx.said.push(Said::Answer { call: number as u32, heard: Heard::Response(Box::new(response)) });
-    }
-}
-
-/// The store refused what a node asked of it.
-pub(super) fn refused(cx: &mut Context, error: StoreError) {
-    if error == StoreError::Corrupt {
-        cx.mattered(FaultKind::TreeRot);
     }
 }

@@ -42,7 +42,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use quorate_core::config::Config;
+use quorate_core::types::config::Config;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;

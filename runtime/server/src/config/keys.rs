@@ -2,7 +2,7 @@
 //! and the environment follow from it. A new key is a row here, and whoever reads it from [`Sections`].
 
 use super::value::{Allowed, Filled, Setting, Share, Size, Span};
-use quorate_core::config::Config as NodeConfig;
+use quorate_core::types::config::Config as NodeConfig;
 use std::collections::BTreeMap;
 
 macro_rules! sections {

@@ -3,7 +3,7 @@
 use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry};
 use super::value::Setting;
-use quorate_core::config::Member;
+use quorate_core::types::config::Member;
 use std::fmt::Write;
 
 impl Config {

@@ -1,8 +1,8 @@
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS};
 use super::*;
-use quorate_core::id::NodeId;
-use quorate_core::keyspace::{Mode, Regional};
-use quorate_core::time::Duration;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::{Mode, Regional};
+use quorate_core::types::time::Duration;
 
 const THREE: &str = r#"
     [node]

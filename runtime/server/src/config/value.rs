@@ -1,6 +1,6 @@
 //! Single values of the configuration: how each is written, read and shown.
 
-use quorate_core::time::Duration;
+use quorate_core::types::time::Duration;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -6,7 +6,7 @@
 //! The rule is that of TCP's congestion control: carefully up while turns are short, down by half when one was long. It
 //! knows nothing of the machine, so it holds on slow and busy ones too.
 
-use quorate_core::time::Duration;
+use quorate_core::types::time::Duration;
 
 /// A turn that takes longer had too much to do, or too little of the processor.
 const TURN_LONG: Duration = Duration::from_millis(50);

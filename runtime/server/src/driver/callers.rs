@@ -4,7 +4,7 @@
 //! caller, and which of them. A further kind (a gRPC stream, say) is a further variant, and the compiler points at each
 //! place that must deliver to it.
 
-use quorate_core::id::CallId;
+use quorate_core::types::id::CallId;
 
 /// One caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

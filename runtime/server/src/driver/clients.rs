@@ -12,10 +12,10 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
 use quorate_core::cluster::Change;
-use quorate_core::effect::ClientResponse;
-use quorate_core::id::ClientId;
-use quorate_core::message::Sender;
-use quorate_core::time::{Instant, Now};
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::message::Sender;
+use quorate_core::types::id::ClientId;
+use quorate_core::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;

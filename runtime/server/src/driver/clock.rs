@@ -13,7 +13,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::time::{Instant, Now, WallTime};
+use quorate_core::types::time::{Instant, Now, WallTime};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The clock that never stands still. Other systems' monotonic clock goes on in sleep by itself, or there is none that
@@ -94,7 +94,9 @@ mod tests {
     fn an_alarm_lies_as_far_ahead_as_its_moment() {
         let clock = Clock::start();
         let ahead = |at| clock.to_std(at).duration_since(std::time::Instant::now()).as_millis();
-        assert!((900..=1_000).contains(&ahead(clock.now().monotonic + quorate_core::time::Duration::from_secs(1))));
+        assert!(
+            (900..=1_000).contains(&ahead(clock.now().monotonic + quorate_core::types::time::Duration::from_secs(1)))
+        );
         assert_eq!(ahead(Instant::ZERO), 0, "what has passed is due");
         assert!(ahead(Instant::from_micros(u64::MAX)) >= 3_590_000);
     }

@@ -5,7 +5,7 @@
 
 use quorate_console::info;
 use quorate_core::cluster::ClusterState;
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 
 use crate::observe::epoch_history::{EpochChange, MemberChange, Steps, is_moving};
 use crate::observe::log_tail::timestamp;

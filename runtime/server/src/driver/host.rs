@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use quorate_core::Node;
-use quorate_core::effect::Effects;
-use quorate_core::id::NodeId;
-use quorate_core::input::Input;
-use quorate_core::message::Message;
-use quorate_core::time::{Duration, Instant, WallTime};
+use quorate_core::io::effect::Effects;
+use quorate_core::io::input::Input;
+use quorate_core::io::message::Message;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, Failure};
 use tokio::sync::{Notify, watch};

@@ -2,9 +2,9 @@
 
 use quorate_console::{info, warn};
 use quorate_core::Standing;
-use quorate_core::input::Input;
-use quorate_core::time::{Duration, Instant};
-use quorate_core::version::Hlc;
+use quorate_core::io::input::Input;
+use quorate_core::types::time::{Duration, Instant};
+use quorate_core::types::version::Hlc;
 
 use super::Driver;
 use crate::observe::health::{Copies, MemberHealth};

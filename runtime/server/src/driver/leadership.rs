@@ -3,7 +3,7 @@
 //! Every voter tells what it sees, and not the leader alone: the log of one that has died is nobody's to read.
 
 use quorate_console::{info, warn};
-use quorate_core::id::{NodeId, Term};
+use quorate_core::types::id::{NodeId, Term};
 
 use crate::view::Cluster;
 

@@ -1,7 +1,7 @@
 //! Members that come and go: what the node says of its configuration reaches peers, sessions and figures.
 
 use quorate_console::warn;
-use quorate_core::effect::{ConfigurationNotice, IdentityNotice};
+use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 
 use super::Driver;
 use crate::join_request::Applicant;

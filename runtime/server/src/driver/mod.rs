@@ -43,10 +43,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_core::durable::StoreOutcome;
-use quorate_core::effect::Effects;
-use quorate_core::id::{CallId, NodeId, StoreToken};
-use quorate_core::time::{Duration, Instant, Now};
+use quorate_core::io::effect::Effects;
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::types::id::{CallId, NodeId, StoreToken};
+use quorate_core::types::time::{Duration, Instant, Now};
 use quorate_core::{Node, Standing};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, StorageFigures};

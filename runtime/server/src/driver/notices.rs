@@ -3,12 +3,12 @@
 use quorate_console::failure_counts::{BadEnd, SIBLINGS_MANY};
 use quorate_console::{debug, error, info, warn};
 use quorate_core::Standing;
-use quorate_core::effect::{
+use quorate_core::io::effect::{
     BlankReason, ClockNotice, ConfigurationNotice, CoordinatorNotice, HintNotice, IdentityNotice, MembershipNotice,
     Notice, PhaseKind, RepairNotice,
 };
-use quorate_core::id::NodeId;
-use quorate_core::time::{Duration, Instant, Now};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, Instant, Now};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observe::health::Health;
@@ -297,7 +297,7 @@ fn configured(notice: &ConfigurationNotice) {
 
 /// Why a node counts for nothing, and what an operator can do.
 fn why_blank(reason: BlankReason, view: &ClusterView) -> String {
-    use quorate_core::message::IdentityRefusal as Refusal;
+    use quorate_core::io::message::IdentityRefusal as Refusal;
     let name = &view.members()[view.me()].name;
     let way_back = format!(
         "Start it on its newest data directory if there is a better one. Else let it set this one aside and be brought what the \

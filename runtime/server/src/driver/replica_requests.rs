@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use quorate_core::id::NodeId;
-use quorate_core::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
-use quorate_core::time::Instant;
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Instant;
 
 use crate::observe::metrics::{HomeFigures, HomeOp, HomeResult};
 use crate::view::Cluster;
@@ -115,12 +115,12 @@ mod tests {
     use crate::observe::metrics::Metrics;
     use crate::view::{ClusterView, MemberView};
     use bytes::Bytes;
-    use quorate_core::config::{Founding, Member};
-    use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
-    use quorate_core::keyspace::{Keyspace, Mode};
-    use quorate_core::message::{Found, ReplicaRefusal, Wanted};
-    use quorate_core::time::Duration;
-    use quorate_core::version::Summary;
+    use quorate_core::io::message::{Found, ReplicaRefusal, Wanted};
+    use quorate_core::types::config::{Founding, Member};
+    use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
+    use quorate_core::types::time::Duration;
+    use quorate_core::types::version::Summary;
     use std::sync::Arc;
 
     fn cluster() -> Cluster {

@@ -11,11 +11,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::durable::{StoreOp, StoreOutcome};
-use quorate_core::id::{CallId, Key, NodeId, Owner, StoreToken};
-use quorate_core::row::{RowKind, RowRange, RowValue};
-use quorate_core::time::WallTime;
-use quorate_core::version::{Hlc, Record};
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::types::id::{CallId, Key, NodeId, Owner, StoreToken};
+use quorate_core::types::row::{RowKind, RowRange, RowValue};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::{Hlc, Record};
 use quorate_core::{Standing, who_missed};
 
 use super::Driver;

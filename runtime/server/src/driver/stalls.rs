@@ -2,7 +2,7 @@
 //! request that ran out of time.
 
 use quorate_console::warn;
-use quorate_core::time::{Duration, Instant};
+use quorate_core::types::time::{Duration, Instant};
 
 use crate::observe::metrics::{Metrics, StallCause};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
-use quorate_core::config::{Founding, Member};
-use quorate_core::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
-use quorate_core::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::time::WallTime;
+use quorate_core::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::WallTime;
 use tracing_subscriber::layer::SubscriberExt;
 
 use super::*;

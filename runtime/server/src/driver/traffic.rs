@@ -1,9 +1,9 @@
 //! What members say to each other that serves no request, counted as it passes: gossip, and what fills new copies.
 
 use quorate_core::cluster::ClusterState;
-use quorate_core::id::{Key, NodeId};
-use quorate_core::message::{Body, ChainMessage, HintMessage};
-use quorate_core::version::Record;
+use quorate_core::io::message::{Body, ChainMessage, HintMessage};
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::version::Record;
 
 use crate::observe::metrics::{Direction, Metrics};
 

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate_core::durable::StoreOutcome;
-use quorate_core::effect::{ClientResponse, Effect, Notice};
-use quorate_core::id::{CallId, Owner, StoreToken};
-use quorate_core::input::Input;
-use quorate_core::time::{Duration, Instant};
+use quorate_core::io::effect::{ClientResponse, Effect, Notice};
+use quorate_core::io::input::Input;
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::types::id::{CallId, Owner, StoreToken};
+use quorate_core::types::time::{Duration, Instant};
 use quorate_storage::Failure;
 use tokio::sync::Notify;
 

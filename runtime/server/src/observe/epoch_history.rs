@@ -9,7 +9,7 @@
 
 use crate::observe::eviction::most_dispensable;
 use quorate_core::cluster::{ClusterState, Home, Replicas, Stage};
-use quorate_core::id::NodeId;
+use quorate_core::types::id::NodeId;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -231,9 +231,9 @@ pub fn is_moving(replicas: Replicas<'_>) -> bool {
 mod tests {
     use super::*;
     use quorate_core::cluster::{Change, PartitionChange, Step};
-    use quorate_core::config::{Founding, Member};
-    use quorate_core::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
-    use quorate_core::keyspace::{Keyspace, Mode};
+    use quorate_core::types::config::{Founding, Member};
+    use quorate_core::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     const PLAIN: GroupId = GroupId(0);
     const CHAINS: GroupId = GroupId(1);

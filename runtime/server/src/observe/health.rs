@@ -240,8 +240,10 @@ mod tests {
         let expected = "this node's disk: disk-full; this node's clock is 9.000 s behind most others, so it stamps no new \
                         writes in lww keyspaces";
         assert_eq!(health.trouble().as_deref(), Some(expected));
-        let near =
-            PeerFigures { round_trip: Some(quorate_core::time::Duration::from_micros(80)), ..Default::default() };
+        let near = PeerFigures {
+            round_trip: Some(quorate_core::types::time::Duration::from_micros(80)),
+            ..Default::default()
+        };
         let line = MemberHealth { name: "n2".to_owned(), way: near, since: None }.to_string();
         assert_eq!(line, "n2 down, round trip 80 us, 0 bytes wait, 0 messages dropped");
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_console::{debug, warn};
-use quorate_core::id::NodeId;
-use quorate_core::wire::{Hello, HelloError, Names};
+use quorate_core::io::wire::{Hello, HelloError, Names};
+use quorate_core::types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 

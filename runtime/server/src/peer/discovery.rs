@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quorate_core::config::Founding;
-use quorate_core::id::ClusterId;
-use quorate_core::wire::{Hello, HelloError, Names};
+use quorate_core::io::wire::{Hello, HelloError, Names};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::ClusterId;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
@@ -152,9 +152,9 @@ pub(super) fn is_wanted(theirs: &Hello, founding: &Founding) -> Result<bool, Hel
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::config::Member;
-    use quorate_core::id::NodeId;
-    use quorate_core::keyspace::{Keyspace, Mode};
+    use quorate_core::types::config::Member;
+    use quorate_core::types::id::NodeId;
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     #[test]
     fn an_invitation_is_read_once_it_is_whole_and_refused_if_it_cannot_be() {

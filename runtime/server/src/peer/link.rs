@@ -17,11 +17,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate_console::{info, warn};
-use quorate_core::config::Founding;
-use quorate_core::id::NodeId;
-use quorate_core::message::{Body, HintMessage, Message};
-use quorate_core::time::{Duration, Instant, WallTime};
-use quorate_core::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
+use quorate_core::io::message::{Body, HintMessage, Message};
+use quorate_core::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, Instant, WallTime};
 use tokio::sync::Notify;
 
 use super::liveness::{PeerFigures, PeerState, Pulse, SILENT_AFTER};

@@ -5,8 +5,8 @@
 //! silent: its kernel may go on acknowledging for a process that was stopped. Any byte makes it live again. Seconds are
 //! counted by our own beats, so a node that was itself stopped for an hour does not take everybody else for dead.
 
-use quorate_core::time::{Duration, Instant, WallTime};
-use quorate_core::wire::Heartbeat;
+use quorate_core::io::wire::Heartbeat;
+use quorate_core::types::time::{Duration, Instant, WallTime};
 
 /// So many beats, a second apart, without a byte from a peer that was sent as many heartbeats: it is silent.
 pub const SILENT_AFTER: u8 = 3;

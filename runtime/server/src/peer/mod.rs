@@ -42,7 +42,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_core::wire::{FrameError, Hello, Names};
+use quorate_core::io::wire::{FrameError, Hello, Names};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_core::id::ClusterId;
-use quorate_core::message::Message;
-use quorate_core::wire::{self, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
+use quorate_core::io::message::Message;
+use quorate_core::io::wire::{self, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
+use quorate_core::types::id::ClusterId;
 
 /// What is urgent never waits behind more than this, but for what is as urgent: half a millisecond on a link of 1 Gbit/s.
 const AHEAD_BYTES_MAX: usize = FRAME_BYTES_MAX;
@@ -203,11 +203,11 @@ fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
-    use quorate_core::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, StampRule};
-    use quorate_core::time::Duration;
-    use quorate_core::version::{Content, Hlc, Record, Version};
-    use quorate_core::wire::{Decoder, Limits};
+    use quorate_core::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, StampRule};
+    use quorate_core::io::wire::{Decoder, Limits};
+    use quorate_core::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
+    use quorate_core::types::time::Duration;
+    use quorate_core::types::version::{Content, Hlc, Record, Version};
 
     const CLUSTER: ClusterId = ClusterId(5);
 

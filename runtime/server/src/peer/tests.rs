@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::config::{Founding, Member};
-use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::message::{Body, IdentityMessage, Message, Sender};
-use quorate_core::time::{self, WallTime};
-use quorate_core::version::Hlc;
-use quorate_core::wire::Hello;
+use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
+use quorate_core::io::wire::Hello;
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::{self, WallTime};
+use quorate_core::types::version::Hlc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 

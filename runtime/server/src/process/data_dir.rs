@@ -14,7 +14,7 @@
 use std::fs::canonicalize;
 use std::path::{Path, PathBuf, absolute};
 
-use quorate_core::durable::{IdentityRecord, IdentityStage};
+use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_storage::inspect::{Contents, Task, has_store, inspect};
 use quorate_storage::{DiskOptions, StartError, marker};
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use quorate_console::{info, warn};
 use quorate_core::Standing;
-use quorate_core::id::NodeId;
-use quorate_core::wire::Names;
+use quorate_core::io::wire::Names;
+use quorate_core::types::id::NodeId;
 use quorate_storage::atomic_file::{self, Magic};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use quorate_console::format::show;
 use quorate_console::warn;
-use quorate_core::config::Config;
-use quorate_core::time::Duration;
+use quorate_core::types::config::Config;
+use quorate_core::types::time::Duration;
 use quorate_storage::atomic_file::{self, Magic};
 
 const MAGIC: Magic = *b"QLEASES1";

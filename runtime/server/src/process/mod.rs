@@ -37,8 +37,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_console::{error, info, warn};
-use quorate_core::id::NodeId;
-use quorate_core::wire::Names;
+use quorate_core::io::wire::Names;
+use quorate_core::types::id::NodeId;
 use quorate_storage::alarms::{TroubleKind, Troubles};
 use quorate_storage::disk::DirectoryError;
 use quorate_storage::{Engine, Failure, StartError};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use quorate_console::warn;
 use quorate_core::Node;
-use quorate_core::config::Founding;
-use quorate_core::durable::{IdentityRecord, IdentityStage};
-use quorate_core::id::{LogPosition, NodeId};
-use quorate_core::store::Opened;
-use quorate_core::wal::Lost;
+use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
+use quorate_core::storage::store::Opened;
+use quorate_core::storage::wal::Lost;
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::{LogPosition, NodeId};
 use quorate_storage::alarms::{TroubleKind, Troubles};
 use quorate_storage::disk::{Claim, FileDisk};
 use quorate_storage::migration::Migration;

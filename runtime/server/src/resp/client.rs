@@ -1,8 +1,8 @@
 //! Who is at the other end of a connection.
 
 use super::reply::Protocol;
-use quorate_core::keyspace::Consistency;
-use quorate_core::time::{Instant, Now};
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::{Instant, Now};
 
 /// What a connection asks for where its requests say nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use super::reply::Writer;
 use bytes::Bytes;
-use quorate_core::effect::Outcome;
-use quorate_core::update::number_of;
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::chain_update::number_of;
 
 /// What the answer is made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

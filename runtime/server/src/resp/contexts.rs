@@ -9,8 +9,8 @@
 
 use super::token::{NotAToken, Tokens};
 use quick_cache::unsync::Cache;
-use quorate_core::id::Key;
-use quorate_core::version::CausalContext;
+use quorate_core::types::id::Key;
+use quorate_core::types::version::CausalContext;
 
 /// About so many keys are remembered; a `SET` of one that was forgotten stands beside what is there.
 const KEYS_MAX: usize = 1_024;
@@ -92,7 +92,7 @@ fn part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::version::{Summary, Version};
+    use quorate_core::types::version::{Summary, Version};
 
     #[test]
     fn a_session_goes_on_elsewhere_with_its_newest_keys() {

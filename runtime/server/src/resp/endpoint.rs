@@ -4,8 +4,8 @@ use super::token::Tokens;
 use crate::secret::Secret;
 use crate::view::Cluster;
 use quorate_core::cluster::Change;
-use quorate_core::id::ClientId;
-use quorate_core::time::Duration;
+use quorate_core::types::id::ClientId;
+use quorate_core::types::time::Duration;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -8,8 +8,8 @@ use crate::observe::health::Health;
 use crate::observe::metrics::{Level, RequestResult};
 use crate::view::clock_doubt;
 use bytes::Bytes;
-use quorate_core::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
 /// What a reply says about how a request was counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,8 +232,8 @@ fn refusal(refused: &RequestRefusal) -> String {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_core::time::Duration;
-    use quorate_core::version::Version;
+    use quorate_core::types::time::Duration;
+    use quorate_core::types::version::Version;
 
     fn line(outcome: Outcome, version: &str, is_read: bool) -> String {
         let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);

@@ -3,11 +3,11 @@
 use super::client::ConnectionLevels;
 use super::decode::Request;
 use super::token::Tokens;
-use quorate_core::id::OperationId;
-use quorate_core::input::Lifetime;
-use quorate_core::keyspace::{Consistency, Regional};
-use quorate_core::time::Duration;
-use quorate_core::version::{CausalContext, Version};
+use quorate_core::io::input::Lifetime;
+use quorate_core::types::id::OperationId;
+use quorate_core::types::keyspace::{Consistency, Regional};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{CausalContext, Version};
 
 /// What stood behind the key and value.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn every_option_is_understood_in_any_order() {
         let version: Version = "17.n2.i9.4".parse().unwrap();
-        let context = CausalContext::of(quorate_core::version::Summary::of(version));
+        let context = CausalContext::of(quorate_core::types::version::Summary::of(version));
         let token = tokens().encode(b"k", &context);
         let name = tokens().name_write(b"k", version, Some(b"v"));
         let line = format!("q.put k v meta CTX {token} W 2 id me 7 VERSION {name} timeout 250 TTL 1500");

@@ -13,11 +13,11 @@ use crate::observe::metrics::Op;
 use crate::view::Cluster;
 use bytes::Bytes;
 use quorate_console::failure_counts::{BadEnd, SIBLINGS_MANY};
-use quorate_core::effect::{ClientResponse, Outcome};
-use quorate_core::id::Key;
-use quorate_core::keyspace::Consistency;
-use quorate_core::time::{Now, WallTime};
-use quorate_core::version::Values;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::{Now, WallTime};
+use quorate_core::types::version::Values;
 use std::collections::VecDeque;
 
 /// Bits of a call's number that name the part of a request.

@@ -8,9 +8,9 @@ use super::pipeline::{Join, JoinKind, Part, Shape, Slot, State};
 use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
 use bytes::Bytes;
-use quorate_core::effect::{ClientResponse, Outcome};
-use quorate_core::time::{Duration, WallTime};
-use quorate_core::version::{ClockAhead, Hlc, Values, Version};
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 
 /// Writes the reply of a finished slot.
 pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {

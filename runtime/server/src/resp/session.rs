@@ -18,8 +18,8 @@ use super::output::Output;
 use super::transaction;
 use super::unsupported;
 use bytes::{Buf, BytesMut};
-use quorate_core::effect::ClientResponse;
-use quorate_core::time::{Duration, Instant, Now};
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::types::time::{Duration, Instant, Now};
 use std::mem;
 use std::rc::Rc;
 

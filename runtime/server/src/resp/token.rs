@@ -6,7 +6,7 @@
 //! cluster's name stands in for it: then a token guards against accidents, not against forgers.
 
 use crate::secret::Secret;
-use quorate_core::version::{CausalContext, Version};
+use quorate_core::types::version::{CausalContext, Version};
 use std::fmt;
 
 const PREFIX: &[u8; 2] = b"q3";
@@ -134,7 +134,7 @@ fn digit(byte: u8) -> Result<u8, NotAToken> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::version::{Summary, Version};
+    use quorate_core::types::version::{Summary, Version};
 
     fn context(text: &str) -> CausalContext {
         CausalContext::of(Summary::of_event(text.parse::<Version>().unwrap()))

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_core::cluster::{Change, ChangeError};
-use quorate_core::id::{EntryId, Incarnation, NodeId};
+use quorate_core::types::id::{EntryId, Incarnation, NodeId};
 
 use super::Cluster;
 use crate::join_request::Applicant;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use quorate_core::Standing;
 use quorate_core::cluster::ClusterState;
-use quorate_core::id::{Key, NodeId};
-use quorate_core::keyspace::Versions;
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
 
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};

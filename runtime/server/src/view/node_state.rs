@@ -7,7 +7,7 @@
 //! From there one way leads back, and only on an operator's word: to give up that life, and to ask for the place with a new one.
 
 use quorate_core::Standing;
-use quorate_core::effect::BlankReason;
+use quorate_core::io::effect::BlankReason;
 
 use super::Cluster;
 

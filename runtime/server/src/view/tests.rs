@@ -2,9 +2,9 @@
 
 use super::*;
 use quorate_core::cluster::Change;
-use quorate_core::config::{Founding, Member};
-use quorate_core::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
-use quorate_core::keyspace::{Keyspace, Mode};
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 
 fn member(id: u32) -> MemberView {
     let (name, host, peer) = (format!("n{id}"), "127.0.0.1".to_owned(), format!("127.0.0.1:{}", 8000 + id));

@@ -1,10 +1,10 @@
 //! An immutable snapshot of the cluster's members and placement, with the addresses that clients use.
 
+use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
 use quorate_core::cluster::{ChainMembers, ClusterRow, ClusterState, Home, Place};
-use quorate_core::config::Founding;
-use quorate_core::id::{Epoch, GroupId, Key, NodeId, PartitionId};
-use quorate_core::keyspace::{Keyspace, Levels, Rules, Versions};
-use quorate_core::placement::{SLOTS, partition_of_slot, slot};
+use quorate_core::types::config::Founding;
+use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::observe::health::PartitionHealth;

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::str::FromStr;
 
 use clap::Args;
-use quorate_core::id::NodeId;
-use quorate_sim::plan::Scenario;
+use quorate_core::types::id::NodeId;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{Change, EVENTS_MAX, Journey, Met, Report, Session};
 use serde_json::{Value, json};
 

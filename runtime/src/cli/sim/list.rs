@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use quorate_sim::Property;
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_traces::{FaultKind, Level};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_sim::tally::Tally;
+use quorate_sim::summary::Tally;
 
 use super::artefacts::{ALL, FAILURE_LIST, REPORT, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};

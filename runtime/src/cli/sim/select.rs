@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Args;
-use quorate_sim::plan::Scenario;
+use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, Plan, Session, draw};
 use quorate_traces::{FaultKind, PlanTrace, TraceError};
 

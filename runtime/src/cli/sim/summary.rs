@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
-use quorate_sim::hunt::Summary;
+use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Instant;
 
 use quorate_sim::failure::SeedLine;
-use quorate_sim::hunt::{News, Summary, Sweep, sweep};
-use quorate_sim::tally::{Swept, Tally};
+use quorate_sim::runner::{News, Summary, Sweep, sweep};
+use quorate_sim::summary::{Swept, Tally};
 
 use super::artefacts::{Form, PAGE, report_files, write_reports};
 use super::failures::{Failures, seed_file_at};
@@ -167,7 +167,7 @@ impl Watch<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_sim::plan::Scenario;
+    use quorate_sim::generate::Scenario;
     use quorate_sim::{DrawOptions, VerdictWord};
     use std::collections::BTreeSet;
     use std::time::Duration;

@@ -1,10 +1,10 @@
 //! What a store looks after once a second, and what it does when there is no room.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::time::{Duration, Instant};
 
 use quorate_console::warn;
-use quorate_core::wal::{Disk, SegmentId};
+use quorate_core::storage::wal::{Disk, SegmentId};
 
 use super::DiskStore;
 use crate::alarms::TroubleKind;

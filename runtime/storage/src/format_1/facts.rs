@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_core::cluster::placement::Placement;
 use quorate_core::cluster::{ClusterRow, ClusterState, Home, PartitionConfig};
-use quorate_core::config::{self, ConfigError};
-use quorate_core::durable::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
-use quorate_core::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::keyspace;
-use quorate_core::placement::Placement;
+use quorate_core::io::storage_op::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
+use quorate_core::types::config::{self, ConfigError};
+use quorate_core::types::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::keyspace;
 use serde::Deserialize;
 
 /// All facts, as the tree stores them in one row.
@@ -116,8 +116,8 @@ impl Founding {
 
 impl NodeState {
     /// The facts that a migrated tree holds.
-    pub(crate) fn facts(&self) -> impl Iterator<Item = durable::Fact> {
-        use durable::Fact;
+    pub(crate) fn facts(&self) -> impl Iterator<Item = storage_op::Fact> {
+        use storage_op::Fact;
         let own = [Fact::Identity(self.identity.clone()), Fact::Boot(self.boot), Fact::Leases(self.leases)];
         let peers = self.peers.iter().map(|(&peer, &known)| Fact::Peer { peer, known });
         own.into_iter().chain(peers).chain(placement_rows(&self.identity.founding).into_iter().map(Fact::Cluster))

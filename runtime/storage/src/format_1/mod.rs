@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
-use quorate_core::id::{Key, LogPosition};
-use quorate_core::store::OpenError;
-use quorate_core::version::Record;
-use quorate_core::wal::{self, Lost};
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, Lost};
+use quorate_core::types::id::{Key, LogPosition};
+use quorate_core::types::version::Record;
 
 use crate::fault::{Fault, FaultKind, fenced};
 use crate::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};

@@ -1,15 +1,15 @@
 //! The tree as of one position: what a thread reads beside the store, and what it means when it cannot.
 
-use quorate_core::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use lsm_tree::{AbstractTree, AnyTree, Guard, TableId};
-use quorate_core::durable::StoreError;
-use quorate_core::row::{Row, RowRange};
-use quorate_core::store::Piece;
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::storage::store::Piece;
+use quorate_core::types::row::{Row, RowRange};
 
 use super::decode;
 use crate::alarms::Troubles;

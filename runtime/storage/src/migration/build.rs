@@ -10,12 +10,12 @@ use lsm_tree::{AbstractTree, Guard, SeqNo};
 use quorate_console::format::grouped;
 use quorate_console::info;
 use quorate_core::cluster::ClusterState;
-use quorate_core::durable::{Done, Fact, Step, StoreOp, StoreOutcome};
-use quorate_core::id::{Key, LogPosition, Owner, StoreToken};
-use quorate_core::row::{Row, RowKind, RowValue};
-use quorate_core::store::{self, Store, Tree, TreeBatch};
-use quorate_core::version::Record;
-use quorate_core::wal;
+use quorate_core::io::storage_op::{Done, Fact, Step, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{self, Store, Tree, TreeBatch};
+use quorate_core::storage::wal;
+use quorate_core::types::id::{Key, LogPosition, Owner, StoreToken};
+use quorate_core::types::row::{Row, RowKind, RowValue};
+use quorate_core::types::version::Record;
 
 use super::Layout;
 use crate::alarms::Troubles;

@@ -20,9 +20,9 @@ use std::time::Instant;
 
 use quorate_console::format::{grouped, show, size};
 use quorate_console::info;
-use quorate_core::durable::IdentityRecord;
-use quorate_core::store::OpenError;
-use quorate_core::wal::{self, Lost};
+use quorate_core::io::storage_op::IdentityRecord;
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, Lost};
 
 use crate::disk::{DirectoryError, DirectoryLock, is_passing};
 use crate::format_1::{OldStore, Summary};

@@ -8,13 +8,13 @@ use crate::node_settings;
 use crate::oracle::Seen;
 use crate::world::context::{Context, Said};
 use crate::world::event::Event;
-use crate::world::step::{refused, writes_shown};
 use quorate_core::Input;
-use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::io::storage_op::{Done, StoreError, StoreOutcome};
 use quorate_core::storage::store::OpenError;
 use quorate_core::storage::wal::{self, DiskError};
 use quorate_core::types::config::Config;
 use quorate_core::types::id::StoreToken;
+use quorate_core::types::non_empty::Several;
 use quorate_core::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
 
@@ -343,5 +343,30 @@ fn kind_of(fault: &super::disk::Fault) -> FaultKind {
         Fault::SyncFails { .. } => FaultKind::SyncFails,
         Fault::ReadFails => FaultKind::ReadFails,
         Fault::WriteMisdirected { .. } | Fault::ReadMisdirected { .. } => FaultKind::Misdirect,
+    }
+}
+
+/// The store refused what a node asked of it.
+pub(in crate::world) fn refused(cx: &mut Context, error: StoreError) {
+    if error == StoreError::Corrupt {
+        cx.mattered(FaultKind::TreeRot);
+    }
+}
+
+/// A node reports writes of these keys as done, one for each step of an operation.
+pub(in crate::world) fn writes_shown(cx: &mut Context, node: usize, keys: &[Option<u32>], done: &Several<Done>) {
+    for (key, done) in keys.iter().zip(done.iter()) {
+        let Some(key) = key.map(|key| key as usize) else { continue };
+        match done {
+            Done::Merged { new, .. } => cx.see(Seen::Shown { node, key, held: new }),
+            Done::Minted(minted) => {
+                let held = minted.record.summary();
+                if let Some(seen) = &minted.seen {
+                    cx.see(Seen::Minted { node, key, version: seen.newest(), held: &held });
+                }
+                cx.see(Seen::Shown { node, key, held: &held });
+            }
+            Done::Written | Done::Cleared { .. } | Done::Expired { .. } => {}
+        }
     }
 }

@@ -3,7 +3,7 @@
 use super::labels::{DirectionLabel, GossipLabels, PeerLabel, ReasonLabel, ResultLabel, ToLabel};
 use super::{Direction, DropReason, MerkleResult, Metrics, PeerChange};
 use prometheus_client::metrics::counter::Counter;
-use quorate_core::message::MembershipKind;
+use quorate_core::io::message::MembershipKind;
 
 impl Metrics {
     /// The messages of one kind by which members find out who is there.

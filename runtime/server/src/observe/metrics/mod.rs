@@ -38,7 +38,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quorate_console::failure_counts::BadEnds;
-use quorate_core::effect::Outcome;
+use quorate_core::io::effect::Outcome;
 use quorate_storage::Space;
 use quorate_storage::alarms::{TroubleKind, Troubles};
 use requests::Cells;

@@ -8,7 +8,7 @@ use super::{API, Level, Metrics, Op, RequestResult};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use quorate_console::failure_counts::{BadEnd, SLOW_MICROS};
-use quorate_core::keyspace::Keyspace;
+use quorate_core::types::keyspace::Keyspace;
 use std::sync::OnceLock;
 
 /// Keyspaces that have series of their own; those behind them share one, so that no configuration floods a server.
@@ -83,7 +83,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::keyspace::Mode;
+    use quorate_core::types::keyspace::Mode;
 
     #[test]
     fn ended_requests_appear_under_their_labels() {

@@ -8,7 +8,7 @@ use crate::resp::exchange::{Exchange, Turn};
 use crate::resp::options::number;
 use crate::resp::reply::Writer;
 use crate::view::Cluster;
-use quorate_core::placement::{SLOTS, slot};
+use quorate_core::cluster::placement::{SLOTS, slot};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::rc::Rc;

@@ -8,9 +8,9 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{Exchange, Turn};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::Shape;
-use quorate_core::input::Command;
-use quorate_core::update::{Attempt, Condition, Edit, number_of};
-use quorate_core::version::Version;
+use quorate_core::io::input::Command;
+use quorate_core::types::chain_update::{Attempt, Condition, Edit, number_of};
+use quorate_core::types::version::Version;
 
 fn send(
     exchange: &mut Exchange,

@@ -9,10 +9,10 @@ use crate::resp::errors::Asked;
 use crate::resp::exchange::{CallRequest, Exchange, Turn};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::{JoinKind, Shape};
-use quorate_core::input::{Command, Lifetime};
-use quorate_core::keyspace::Consistency;
-use quorate_core::update::Condition;
-use quorate_core::version::CausalContext;
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::chain_update::Condition;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// `GET`.

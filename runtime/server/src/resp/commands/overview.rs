@@ -6,7 +6,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{Exchange, Turn};
 use crate::resp::reply::Writer;
 use crate::view::{ClusterView, MemberView};
-use quorate_core::keyspace::{Keyspace, Levels, Regional};
+use quorate_core::types::keyspace::{Keyspace, Levels, Regional};
 use std::rc::Rc;
 
 /// `Q.CLUSTER`.

@@ -11,7 +11,7 @@ use crate::view::{Cluster, Figures};
 use bytes::Bytes;
 use quorate_core::Standing;
 use quorate_core::cluster::Change;
-use quorate_core::id::ClientId;
+use quorate_core::types::id::ClientId;
 use std::fmt::Write;
 use std::rc::Rc;
 

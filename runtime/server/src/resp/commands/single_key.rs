@@ -7,9 +7,9 @@ use crate::resp::exchange::{Exchange, Turn};
 use crate::resp::options::Options;
 use crate::resp::pipeline::{JoinKind, Shape};
 use bytes::Bytes;
-use quorate_core::id::{Key, KeyLength};
-use quorate_core::input::{ClientRequest, Command};
-use quorate_core::keyspace::Consistency;
+use quorate_core::io::input::{ClientRequest, Command};
+use quorate_core::types::id::{Key, KeyLength};
+use quorate_core::types::keyspace::Consistency;
 
 /// A command over one key.
 pub(super) struct Single {

@@ -9,9 +9,9 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{Exchange, Turn};
 use crate::resp::options::Options;
 use crate::resp::pipeline::Shape;
-use quorate_core::input::{Command, Lifetime};
-use quorate_core::time::{Duration, Now};
-use quorate_core::update::Condition;
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::chain_update::Condition;
+use quorate_core::types::time::{Duration, Now};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_MILLI: i64 = 1_000;

@@ -7,13 +7,13 @@ use crate::view::{Cluster, ClusterView, Figures, MemberView};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::cluster::Change;
-use quorate_core::config::{Founding, Member};
-use quorate_core::effect::{Outcome, Unavailable};
-use quorate_core::id::{ClusterId, NodeId};
-use quorate_core::input::{ClientRequest, Command as NodeCommand, Lifetime};
-use quorate_core::keyspace::{Keyspace, Mode};
-use quorate_core::time::WallTime;
-use quorate_core::version::{CausalContext, Content, Summary, Values, Version};
+use quorate_core::io::effect::{Outcome, Unavailable};
+use quorate_core::io::input::{ClientRequest, Command as NodeCommand, Lifetime};
+use quorate_core::types::config::{Founding, Member};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::{CausalContext, Content, Summary, Values, Version};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -404,7 +404,7 @@ fn options_reach_the_node() {
     let ClientRequest { id, timeout, consistency, command, .. } = bench.open[0].of_node();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
-    assert_eq!(*consistency, quorate_core::keyspace::Consistency::Homes(2));
+    assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Homes(2));
     let value = Bytes::from_static(b"v");
     assert_eq!(
         *command,
@@ -414,7 +414,7 @@ fn options_reach_the_node() {
 
 #[test]
 fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
-    use quorate_core::keyspace::{Consistency, Regional};
+    use quorate_core::types::keyspace::{Consistency, Regional};
     let mut bench = Bench::new();
     for (line, expected) in [
         ("", "*4 $4 read $8 keyspace $5 write $8 keyspace"),
