@@ -1,14 +1,14 @@
-//! Sets `QUORATE_SOURCE_HASH` to a hash of the Rust files in this crate's `src` folder.
+//! Sets `QUORATE_SOURCE_HASH` to a hash of the Rust files in this crate's `src` directory.
 //!
-//! Each crate hashes its own sources, so the value is the same in a checkout and in a package.
-//! `sim/build.rs` and `traces/build.rs` are symbolic links to `core/build.rs`.
+//! Each crate hashes its own sources, so the value is the same in a checkout and in a package. `sim/build.rs` and
+//! `traces/build.rs` are symbolic links to `core/build.rs`.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
-    // Cargo runs a build script in the folder of its package.
+    // Cargo runs a build script in its package's directory.
     let mut files = Vec::new();
     collect_rust_files(Path::new("src"), &mut files)?;
     files.sort();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where this package is in Quorate's repository.
+/// This package's path within Quorate's repository.
 const PATH_IN_REPOSITORY: &str = match env!("CARGO_PKG_NAME").as_bytes() {
     // The server reports the commit too; its build script is a symbolic link to this file.
     b"quorate-server" => "runtime/server",
@@ -20,7 +20,7 @@ fn main() {
     println!("cargo::rustc-env=QUORATE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }
 
-/// The commit that `cargo package` recorded, unless the package contains uncommitted changes.
+/// Returns the commit that `cargo package` recorded, unless the package contains uncommitted changes.
 fn packaged_commit(package: &Path) -> Option<String> {
     let file = package.join(".cargo_vcs_info.json");
     let info: serde_json::Value = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
@@ -29,7 +29,7 @@ fn packaged_commit(package: &Path) -> Option<String> {
     info["git"]["sha1"].as_str().filter(|_| is_exact).map(String::from)
 }
 
-/// The commit that is checked out, unless the sources were copied into some other repository.
+/// Returns the checked-out commit, unless the sources were copied into another repository.
 fn checked_out_commit(package: &Path) -> Option<String> {
     let manifest = git(package, &["ls-files", "--full-name", "Cargo.toml"])?;
     if manifest != format!("{PATH_IN_REPOSITORY}/Cargo.toml") {

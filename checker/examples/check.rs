@@ -1,4 +1,4 @@
-//! Judges files and says what it cost: the library as a command line needs it, for measuring.
+//! Benchmark driver: checks history files through the library's command-line API and reports time and memory.
 //!
 //! ```text
 //! cargo run --release -p quorate-checker --example check -- FILE... [--stream] [--verify] [--minimize] [--certificates]
@@ -77,25 +77,25 @@ fn main() {
     std::process::exit(i32::from(report.exit_code()));
 }
 
-/// Reads without judging: the parser alone.
+/// Measures the parser alone, without checking.
 fn read_all(sources: &[Source]) {
     for source in sources {
         let Source::File(path) = source else { continue };
-        let bytes = std::fs::read(path).expect("a file that can be read");
+        let bytes = std::fs::read(path).expect("the file should be readable");
         let begun = Instant::now();
-        let recorded = read(bytes.as_slice(), None, None).expect("a history");
+        let recorded = read(bytes.as_slice(), None, None).expect("the file should be a valid history");
         let seconds = begun.elapsed().as_secs_f64();
         let speed = bytes.len() as f64 / seconds / 1e6;
         eprintln!("{} operations read in {seconds:.3} s, {speed:.0} MB/s", recorded.history.len());
     }
 }
 
-/// The least that any judge must do: read the file, find one number a line, sort.
+/// Measures a lower bound for any checker: read the file, parse one number per line, and sort.
 fn sort_all(sources: &[Source]) {
     for source in sources {
         let Source::File(path) = source else { continue };
         let begun = Instant::now();
-        let bytes = std::fs::read(path).expect("a file that can be read");
+        let bytes = std::fs::read(path).expect("the file should be readable");
         let number = |line: &[u8]| {
             let digits =
                 line.iter().rev().skip_while(|byte| !byte.is_ascii_digit()).take_while(|byte| byte.is_ascii_digit());
@@ -112,7 +112,7 @@ fn sort_all(sources: &[Source]) {
     }
 }
 
-/// Peak resident memory of this process.
+/// Returns the peak resident memory of this process, in MB.
 fn peak_mb() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,4 +1,7 @@
-//! The front door: judge a history, key by key.
+//! Entry point of the linearizability checker: checks a history key by key.
+//!
+//! A key is decided by a specialized method for its model where one applies (zones for registers), and otherwise by
+//! search.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,20 +21,20 @@ use crate::workloads::Named;
 use crate::workloads::total_queue::{self, Total};
 use crate::{explain, workloads};
 
-/// Judges every key of a history.
+/// Checks every key of a history.
 pub fn check_history(history: &History, options: &Options) -> Report {
     check_history_with(history, options, &|_, _| {})
 }
 
-/// Judges every key of a history and tells how many of how many keys are done.
+/// Checks every key of a history. After each key, calls `done` with the number of finished keys and the total.
 pub fn check_history_with(history: &History, options: &Options, done: &(dyn Fn(usize, usize) + Sync)) -> Report {
     let rules = options.rules();
-    // Small histories are judged faster than threads are woken.
+    // For small histories, waking the threads takes longer than the check.
     const PARALLEL_OPERATIONS_MIN: usize = 20_000;
     let parallel = options.parallel && history.len() >= PARALLEL_OPERATIONS_MIN;
     let by_key = history.by_key();
     let count = by_key.keys() as u32;
-    // Keys that are judged at the same time share the memory.
+    // Keys that are checked concurrently share the memory budget.
     let at_once = if parallel { rayon::current_num_threads().clamp(1, by_key.keys().max(1)) } else { 1 };
     let budget = Budget { bytes: options.budget.bytes / at_once, ..options.budget };
     let clock = search::Clock::start(budget).stopped_by(&options.stop);
@@ -96,7 +99,7 @@ fn judge_key(
     report
 }
 
-/// Judges the end of a queue, and nothing else of it.
+/// Checks only the final accounting of a queue (the `total-queue` model), not the order of its elements.
 fn judge_total(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
     report.method = Method::Direct;
     match total_queue::judge(history, ids, rules) {
@@ -108,7 +111,8 @@ fn judge_total(history: &History, ids: &[OperationId], rules: &Rules, report: &m
     }
 }
 
-/// Judges by a direct method. False where there is none, or a premise of it fails: a search must decide.
+/// Checks a key with a direct method. Returns `false` if the model has none or its precondition fails; a search must
+/// then decide.
 fn judge_directly(
     history: &History,
     ids: &[OperationId],
@@ -162,7 +166,8 @@ fn judge_register(
     if let Some(ended) = clock.ended(0, 0) {
         return report.end(ended);
     }
-    // Some value was written more than once. Perhaps never at one time. A sweep holds no more than a search.
+    // Some value was written more than once, but perhaps never concurrently, so a sweep may still match reads to
+    // writes. The sweep needs no more memory than a search.
     let fits = ids.len().saturating_mul(search::CALL_BYTES) <= clock.budget.bytes;
     let swept = if fits { write_inference::attribute(history, ids, rules) } else { Swept::Undecided };
     if let Swept::Clusters(clusters) = &swept {
@@ -184,7 +189,8 @@ fn judge_register(
     }
 }
 
-/// Judges by zones. False where the zones hold but a failed call finds no place: a search must decide.
+/// Checks a register key with the zones algorithm. Returns `false` if the zones are consistent but a failed operation
+/// fits nowhere in the order; a search must then decide.
 fn judge_zones(
     history: &History,
     ids: &[OperationId],
@@ -205,12 +211,12 @@ fn judge_zones(
     Ok(true)
 }
 
-/// Leaves out what is not needed. What an answer shows stays with it, so a part that still has no order speaks for the
-/// whole key.
+/// Removes unnecessary operations from a conflict. Every write that a remaining operation observed is kept, so a subset
+/// without a valid order is still a counterexample for the whole key.
 fn shrunk(history: &History, mut conflict: Conflict, rules: &Rules, key: &Key<'_>) -> Conflict {
-    // Longer ones are chains of swaps, which stand on each other.
+    // Longer conflicts are chains of compare-and-swaps that depend on each other.
     const SHRUNK_MAX: usize = 32;
-    // Two swaps of one write are told as two, even where one of them would be wrong alone.
+    // Only overlaps are shrunk. Two swaps of the same write are both reported, even if one alone would be a violation.
     if conflict.anomaly != Anomaly::Overlap {
         return conflict;
     }
@@ -235,12 +241,15 @@ fn shrunk(history: &History, mut conflict: Conflict, rules: &Rules, key: &Key<'_
     conflict
 }
 
-/// An answer without a write: was there one that definitely failed?
+/// Builds the conflict for a value that was observed but never written. It is an aborted read if a definitely failed
+/// write had that value.
 fn never_written(history: &History, ids: &[OperationId], mut path: Vec<OperationId>, rules: &Rules) -> Conflict {
     let last = *path.last().expect("a path begins with an observer");
     let value = match role(history, last, rules) {
         Role::Observe(value) | Role::Swap(value, _) => value,
-        Role::Nothing | Role::Write(_) | Role::Differ(_) => unreachable!("only observers miss a write"),
+        Role::Nothing | Role::Write(_) | Role::Differ(_) => {
+            unreachable!("only an operation that observes a value can lack a writer")
+        }
     };
     let aborted = ids.iter().copied().find(|other| {
         let other = history.operation(*other);
@@ -249,7 +258,7 @@ fn never_written(history: &History, ids: &[OperationId], mut path: Vec<Operation
     path.dedup();
     path.reverse();
     let anomaly = if aborted.is_some() { Anomaly::AbortedRead } else { Anomaly::NeverWritten };
-    // A failed write constrains nothing, but it belongs to the story.
+    // A failed write imposes no constraint, but it explains where the value came from.
     path.splice(1..1, aborted);
     Conflict { anomaly, operations: path }
 }
@@ -302,7 +311,7 @@ impl KeyReport {
         }
     }
 
-    /// No answer, and nothing is proven.
+    /// Sets the verdict to unknown for `reason`, with no part of the history proven.
     fn end(&mut self, reason: &'static str) {
         self.verdict = Verdict::Unknown;
         self.blocked = Some(Blocked { budget: reason, proven_until: Time::MIN, window: Vec::new() });
@@ -320,19 +329,20 @@ impl KeyReport {
     }
 }
 
-/// Verifies what a report says about one key, without any of the code that found it: a witness order by replaying
-/// it, a violation by trying every order of its few operations.
+/// Verifies the certificate of one key, independently of the code that produced it. A witness is replayed; for a
+/// violation, every order of the counterexample is tried.
 ///
-/// `Ok(false)` means that the report carries nothing to verify (an unknown key, or witnesses were not asked for).
+/// Returns `Ok(false)` if the report has no certificate: the verdict is unknown, or witnesses were not requested.
 pub fn verify(history: &History, report: &KeyReport, options: &Options) -> Result<bool, Refusal> {
     let rules = options.rules();
     let by_key = history.by_key();
     verify_key(history, by_key.of(report.key), report, &rules)
 }
 
-/// Verifies every key of a report; how many certificates there were and held.
+/// Verifies every key of a report and returns the number of certificates that were verified.
 ///
-/// A counterexample that is too large to try is not counted and not refused: [`minimize`](crate::minimize) it first.
+/// A counterexample that is too large to verify exhaustively is neither counted nor rejected:
+/// [`minimize`](crate::minimize) it first.
 pub fn verify_all(history: &History, report: &Report, options: &Options) -> Result<usize, (KeyId, Refusal)> {
     let (rules, by_key) = (options.rules(), history.by_key());
     let holds = |key: &KeyReport| match verify_key(history, by_key.of(key.key), key, &rules) {

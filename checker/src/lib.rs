@@ -1,7 +1,7 @@
-//! Judges recorded histories of replicated stores.
+//! A consistency checker for recorded histories of replicated stores.
 //!
-//! Give it what clients saw, from a simulator, a real cluster or anybody's test, and it says whether some order
-//! explains every answer. It shares no code with the store it judges.
+//! The input is the operations that clients observed, from a simulator, a real cluster or any other test. The checker
+//! decides whether some order of the operations explains every result. It shares no code with the store under test.
 //!
 //! ```
 //! use quorate_checker::{History, Kind, Operation, Options, Value, Verdict, check_history};
@@ -15,12 +15,12 @@
 //!
 //! let report = check_history(&history, &Options::default());
 //! assert_eq!(report.verdict, Verdict::Violation);
-//! let violation = report.first_violation(&history).expect("one key is at fault");
+//! let violation = report.first_violation(&history).expect("one key is not linearizable");
 //! assert_eq!(violation.operations.len(), 3);
 //! println!("{}", violation.words);
 //! ```
 
-/// The example of the README, compiled with the others.
+/// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,4 +1,4 @@
-//! How to judge: which object, within which budget.
+//! Checker options: the model to check against and the resource budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,15 +8,16 @@ use crate::Value;
 use crate::model::ModelKind;
 use crate::model::rules::{FailedCas, Rules};
 
-/// What a search may use. It answers unknown rather than use more.
+/// Resource limits of a search. A search that would exceed them returns an unknown verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// States looked at per key. Deterministic, so the one to use where a run must repeat exactly.
+    /// Maximum number of states explored per key. This limit is deterministic, so use it where a run must be
+    /// reproducible.
     pub states: u64,
-    /// Bytes held at once, over all keys that are judged at the same time. In a run over files the history itself counts
-    /// too.
+    /// Maximum memory in bytes, summed over all keys that are checked concurrently. When checking files, the history
+    /// itself is included.
     pub bytes: usize,
-    /// Wall time over the whole history; `None` for no limit.
+    /// Maximum wall-clock time for the whole history, or `None` for no limit.
     pub time: Option<Duration>,
 }
 
@@ -26,43 +27,44 @@ impl Default for Budget {
     }
 }
 
-/// Ends all judging soon, from another thread or a signal handler: what is finished by then keeps its verdict, the rest is
-/// unknown.
+/// A cancellation flag, set from another thread or a signal handler. Keys that are already finished keep their
+/// verdicts; the others become unknown.
 #[derive(Clone, Debug, Default)]
 pub struct Stop(Option<Arc<AtomicBool>>);
 
 impl Stop {
-    /// Judging ends once this is true.
+    /// Creates a flag that cancels the check once `flag` is true.
     pub fn when(flag: Arc<AtomicBool>) -> Self {
         Stop(Some(flag))
     }
 
-    /// Was it told to end?
+    /// Returns whether cancellation was requested.
     pub fn is_set(&self) -> bool {
         self.0.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 }
 
-/// How to judge.
+/// Options of a check.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Which object the keys are.
+    /// The sequential model of each key.
     pub model: ModelKind,
-    /// What every key holds before the first write.
+    /// The value of every key before its first write.
     pub init: Value,
-    /// What a failed compare-and-set tells.
+    /// How a failed compare-and-set is interpreted.
     pub failed_cas: FailedCas,
-    /// Keep witness orders in the report: four bytes an operation.
+    /// Whether to keep witness orders in the report, at four bytes per operation.
     pub certificates: bool,
-    /// Linearizability was asked for by name: then a set that is judged by its last reads (`set-full`) must not be stale.
+    /// Whether linearizability was requested explicitly. If so, stale reads are violations even for a set that is
+    /// checked by its final reads (`set-full`).
     pub strict: bool,
-    /// Versions must grow in real time.
+    /// Whether versions must increase in real-time order.
     pub versions_grow: bool,
-    /// What a search may use.
+    /// Resource limits of the search.
     pub budget: Budget,
-    /// Who may end it before.
+    /// Flag that cancels the check early.
     pub stop: Stop,
-    /// Judge keys on several threads. Off, everything happens on the caller's thread.
+    /// Whether to check keys on multiple threads. If false, everything runs on the caller's thread.
     pub parallel: bool,
 }
 
@@ -83,7 +85,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// For judging inside a deterministic run: one thread, no clock, a budget in states.
+    /// Returns options for use inside a deterministic run: one thread, no time limit, and a budget of `states` states.
     pub fn deterministic(states: u64) -> Self {
         Options { budget: Budget { states, bytes: 256 << 20, time: None }, parallel: false, ..Options::default() }
     }

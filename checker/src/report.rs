@@ -1,23 +1,23 @@
-//! What a judge answers: verdicts, what they rest on, and what they cost.
+//! The results of a check: verdicts, their certificates, and their cost.
 
 use crate::Value;
 use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::model::ModelKind;
 use crate::model::rules::Identity;
 
-/// The answer, for one key or for a whole history.
+/// The verdict on one key or on a whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// Some order explains every answer.
+    /// Some order of the operations explains every result.
     Ok,
-    /// The budget ended before an answer was found.
+    /// No verdict was reached, for example because the budget was exhausted.
     Unknown,
-    /// No order explains every answer.
+    /// No order of the operations explains every result.
     Violation,
 }
 
 impl Verdict {
-    /// The word used in output.
+    /// Returns the name used in output.
     pub fn name(self) -> &'static str {
         match self {
             Verdict::Ok => "ok",
@@ -26,7 +26,7 @@ impl Verdict {
         }
     }
 
-    /// The exit code of the command line: 0, 1 or 3.
+    /// Returns the command-line exit code: 0, 1 or 3.
     pub fn exit_code(self) -> u8 {
         match self {
             Verdict::Ok => 0,
@@ -36,25 +36,25 @@ impl Verdict {
     }
 }
 
-/// One row for each kind of violation: what it means, its name here, and the word used in output.
+/// Defines `Anomaly`. Each row has a one-line description, the variant, and the name used in output.
 macro_rules! anomalies {
     ($(#[doc = $meaning:literal] $name:ident $word:literal,)*) => {
-        /// What kind of violation it is.
+        /// The kind of a violation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Anomaly {
             $(#[doc = $meaning] $name,)*
         }
 
         impl Anomaly {
-            /// All of them.
+            /// All anomalies.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The word used in output.
+            /// Returns the name used in output.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $word,)* }
             }
 
-            /// What it means, in one sentence.
+            /// Returns a one-sentence description of the anomaly.
             pub fn meaning(self) -> &'static str {
                 match self { $(Self::$name => $meaning.trim_start(),)* }
             }
@@ -63,107 +63,107 @@ macro_rules! anomalies {
 }
 
 anomalies! {
-    /// An answer shows a value that nobody wrote.
+    /// An operation observed a value that was never written.
     NeverWritten "never-written",
-    /// An answer shows a value whose only write definitely failed.
+    /// An operation observed a value whose only write definitely failed.
     AbortedRead "aborted-read",
     /// Two compare-and-sets both replaced the same write.
     SwappedTwice "swapped-twice",
-    /// Compare-and-sets that only stand on each other.
+    /// Compare-and-sets depend on each other in a cycle.
     SwapCycle "swap-cycle",
-    /// An operation was over before one began that must come first.
+    /// An operation ended before the start of one that must precede it.
     Torn "torn",
-    /// Two groups of operations must each come before the other.
+    /// Two groups of operations must each precede the other.
     Overlap "overlap",
-    /// A read lacks an element that was surely there.
+    /// A read is missing an element that must have been present.
     Missing "missing",
-    /// Two reads of which each lacks an element of the other.
+    /// Two reads are each missing an element that the other contains.
     Incomparable "incomparable",
-    /// An element that was put in once was taken twice.
+    /// An element that was enqueued once was dequeued twice.
     TakenTwice "taken-twice",
-    /// A queue gave the later of two elements first.
+    /// A queue returned the later of two elements first.
     OutOfOrder "out-of-order",
-    /// A queue was found empty while an element was inside.
+    /// A queue was reported empty while it held an element.
     NotEmpty "not-empty",
-    /// A read shows what no sum of the amounts added can be.
+    /// A read returned a value that is not a possible sum of the amounts added.
     Sum "sum",
-    /// What was acknowledged to have gone in never came out, or is in no later read.
+    /// An acknowledged element was never dequeued, or appears in no later read.
     Lost "lost",
-    /// An element that was known is missing from a read, and there later.
+    /// A known element is missing from a read but appears in a later one.
     Stale "stale",
     /// A read lists an element twice.
     ShownTwice "shown-twice",
-    /// An id was given out twice.
+    /// The same ID was issued twice.
     GivenTwice "given-twice",
-    /// An offset of a log holds two messages.
+    /// One offset of a log holds two different messages.
     OffsetTwice "offset-twice",
-    /// A message stands at two offsets.
+    /// One message appears at two offsets.
     Duplicate "duplicate",
-    /// A version is older than one that was known before.
+    /// A version is older than one that was observed earlier.
     VersionBack "version-back",
-    /// Two held a lock at once.
+    /// Two clients held a lock at the same time.
     HeldTwice "held-twice",
-    /// A lock was given back by who did not hold it.
+    /// A lock was released by a client that did not hold it.
     NotHeld "not-held",
-    /// A later token of a fenced lock is not greater.
+    /// A fencing token is not greater than an earlier one.
     TokenBack "token-back",
-    /// A search tried every order.
+    /// An exhaustive search found no valid order.
     NoOrder "no-order",
 }
 
-/// A key that no order explains.
+/// A violation on one key: no order of its operations explains every result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The key.
     pub key: KeyId,
-    /// What kind of violation.
+    /// The kind of violation.
     pub anomaly: Anomaly,
-    /// Operations that cannot be ordered, the telling ones first. From the near-linear judge they are few and all
-    /// needed; from a search they are those that it had before it gave up, until minimised.
+    /// The counterexample, with the most relevant operations first. A near-linear method reports only a few, all
+    /// necessary. A search reports all operations up to the point where it failed, unless the result is minimized.
     pub operations: Vec<OperationId>,
-    /// The elements that it is about, where no other of the set or queue plays a part; none where all do.
+    /// The set or queue elements that the violation is restricted to. Empty if all elements matter.
     pub about: Vec<Value>,
-    /// The same in one sentence.
+    /// A one-sentence explanation.
     pub words: String,
 }
 
-/// Why a key stayed unknown.
+/// The reason a key's verdict is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
-    /// Which budget ended.
+    /// The budget that was exhausted (`states`, `memory` or `time`), or another reason why the check stopped.
     pub budget: &'static str,
-    /// Everything that returned up to this time has an order.
+    /// The operations that returned up to this time have a valid order.
     pub proven_until: i64,
-    /// Operations that were open where the search got stuck.
+    /// The operations that were open when the search stopped.
     pub window: Vec<OperationId>,
 }
 
 impl Blocked {
-    /// The same in words.
+    /// Returns the reason as text for the report.
     pub(crate) fn why(&self) -> &'static str {
         match self.budget {
-            "states" => "it had looked at all the states that it may",
-            "memory" => "it had taken all the memory that it may",
-            "time" => "its time was over",
-            "a signal" => "a signal ended it",
+            "states" => "the state budget was exhausted",
+            "memory" => "the memory budget was exhausted",
+            "time" => "the time limit was reached",
+            "a signal" => "interrupted by a signal",
             other => other,
         }
     }
 }
 
-/// How a key was judged.
+/// The algorithm that decided a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
-    /// Every answer named its write: near-linear.
+    /// The zones algorithm, which applies when every read is attributed to one write. Near-linear.
     Zones,
-    /// Conditions under which such an object has an order: near-linear.
+    /// Model-specific conditions for the existence of a valid order. Near-linear.
     Direct,
-    /// A search over orders.
+    /// A search over orders of the operations.
     Search,
 }
 
 impl Method {
-    /// The word used in output.
+    /// Returns the name used in output.
     pub fn name(self) -> &'static str {
         match self {
             Method::Zones => "zones",
@@ -173,53 +173,53 @@ impl Method {
     }
 }
 
-/// What was found out about one key.
+/// The result for one key.
 #[derive(Clone, Debug)]
 pub struct KeyReport {
     /// The key.
     pub key: KeyId,
-    /// How many operations it has.
+    /// Number of operations on the key.
     pub operations: usize,
-    /// Which object it was judged as.
+    /// The model that the key was checked against.
     pub model: ModelKind,
-    /// The answer.
+    /// The verdict.
     pub verdict: Verdict,
-    /// How it was found.
+    /// The algorithm that produced the verdict.
     pub method: Method,
-    /// Why a search had to decide where there is a direct method for the object.
+    /// The failed precondition that made a search necessary although the model has a direct method.
     pub premise: Option<&'static str>,
-    /// What a reader should know beside the verdict: counts, and what was not judged.
+    /// Notes that accompany the verdict: counts, and anything that was not checked.
     pub told: Vec<String>,
-    /// How answers were tied to writes.
+    /// How results were attributed to writes.
     pub identity: Identity,
-    /// States that a search looked at.
+    /// Number of states that the search explored.
     pub states: u64,
-    /// One order that explains every answer, if asked for and found.
+    /// An order that explains every result, if one was requested and found.
     pub witness: Option<Vec<OperationId>>,
-    /// Why no order explains every answer.
+    /// The counterexample, if the verdict is a violation.
     pub violation: Option<Violation>,
-    /// Why there is no answer.
+    /// The reason, if the verdict is unknown.
     pub blocked: Option<Blocked>,
 }
 
-/// What was found out about a history.
+/// The result for a whole history.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The worst verdict of all keys.
     pub verdict: Verdict,
-    /// One report per key, in order of key.
+    /// One report per key, in key order.
     pub keys: Vec<KeyReport>,
-    /// How many operations were judged.
+    /// Number of operations checked.
     pub operations: usize,
 }
 
 impl Report {
-    /// The violations, in order of key.
+    /// Returns the violations in key order.
     pub fn violations(&self) -> impl Iterator<Item = &Violation> {
         self.keys.iter().filter_map(|key| key.violation.as_ref())
     }
 
-    /// The violations, earliest last return first.
+    /// Returns the violations sorted by the time of their last return.
     pub fn violations_by_time(&self, history: &History) -> Vec<&Violation> {
         let end = |violation: &&Violation| {
             let ends = violation.operations.iter().map(|id| history.operation(*id).end());
@@ -230,7 +230,7 @@ impl Report {
         violations
     }
 
-    /// The first violation by time of its last return: what a reader wants to see first.
+    /// Returns the violation with the earliest last return, which is usually the most useful one to read.
     pub fn first_violation(&self, history: &History) -> Option<&Violation> {
         let end = |violation: &Violation| {
             violation.operations.iter().map(|id| history.operation(*id).end()).filter(|end| *end < i64::MAX).max()
@@ -239,10 +239,10 @@ impl Report {
     }
 }
 
-/// A violation in operations: what, and which.
+/// An anomaly and the operations that exhibit it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub(crate) anomaly: Anomaly,
-    /// The smallest set that shows it, in the order in which words want it.
+    /// The smallest set of operations that shows the anomaly, in the order that the explanation expects.
     pub(crate) operations: Vec<OperationId>,
 }

@@ -1,6 +1,6 @@
-//! Every verdict against a judge that tries every order, and every certificate against the verifier.
+//! Compares every verdict with a brute-force oracle that tries all orders, and verifies every certificate.
 //!
-//! `QUORATE_CHECKER_HISTORIES` sets how many histories are drawn (default 20,000).
+//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated (default 20,000).
 
 mod common;
 
@@ -11,8 +11,8 @@ fn histories() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(20_000)
 }
 
-/// Seeds beyond the default range that alone showed a mutant: a state in which less can be hidden beat one in which more
-/// can.
+/// Seeds outside the default range that are the only ones to kill a mutant: one in which a configuration with fewer
+/// hidden calls dominates one with more.
 const TELLING: [u64; 1] = [62_795];
 
 #[test]
@@ -29,7 +29,7 @@ fn verdicts_equal_brute_force_and_certificates_verify() {
         let expected = if is_linearizable(&history, failed_cas, by_version) { Verdict::Ok } else { Verdict::Violation };
         let show = || {
             let mut text = Vec::new();
-            write_jsonl(&history, &mut text).expect("memory takes everything");
+            write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
             format!("seed {seed} {shape:?} {failed_cas:?} {:?}\n{}", report.keys[0], String::from_utf8_lossy(&text))
         };
         assert_eq!(report.verdict, expected, "{}", show());
@@ -42,7 +42,7 @@ fn verdicts_equal_brute_force_and_certificates_verify() {
         *tally.entry((report.keys[0].method, report.keys[0].identity, report.verdict)).or_insert(0u64) += 1;
     }
     println!("{tally:?}");
-    // Every judge must have been at work, with both answers.
+    // Both methods must have been exercised, with both verdicts.
     for method in [Method::Zones, Method::Search] {
         for verdict in [Verdict::Ok, Verdict::Violation] {
             assert!(tally.get(&(method, Identity::Value, verdict)).is_some_and(|count| *count > 100), "{tally:?}");

@@ -1,7 +1,9 @@
-//! Small files of every kind that people have, each with the code that judging it ends with and what is said.
+//! Table-driven tests on small history files in every supported format, each with its expected exit code and report
+//! text.
 //!
-//! `cases/EXPECTED.tsv` lists them: file, options (`-`: none), exit code, a part of the report, why. A new file needs a row
-//! there and nothing here. Every history that has a verdict is also written in both forms that we write, and read again.
+//! `cases/EXPECTED.tsv` has one row per case: file, options (`-` for none), exit code, a substring of the report, and
+//! the reason. A new file needs only a new row. Every history that has a verdict is also exported in both output
+//! formats and read back.
 
 mod options;
 
@@ -22,11 +24,11 @@ struct Row {
 }
 
 fn rows() -> Vec<Row> {
-    let table = std::fs::read_to_string(folder().join("EXPECTED.tsv")).expect("the table");
+    let table = std::fs::read_to_string(folder().join("EXPECTED.tsv")).expect("EXPECTED.tsv should be readable");
     let row = |line: &str| {
         let fields: Vec<&str> = line.split('\t').collect();
-        let [file, options, exit, says, _why] = fields.as_slice() else { panic!("five fields: {line}") };
-        let exit = exit.parse().expect("an exit code");
+        let [file, options, exit, says, _why] = fields.as_slice() else { panic!("expected five fields: {line}") };
+        let exit = exit.parse().expect("the third field should be an exit code");
         Row { file: file.to_string(), options: options.to_string(), exit, says: says.to_string() }
     };
     table.lines().skip(1).map(row).collect()
@@ -39,7 +41,10 @@ fn every_case_ends_with_its_code_and_says_why() {
         let report = run(&[Source::File(folder().join(&file))], &options(&words), &|_| {});
         let text = report.text();
         if report.exit_code() != exit || !text.contains(&says) {
-            wrong.push(format!("{file} {words}: {} instead of {exit}, \"{says}\"\n{text}", report.exit_code()));
+            wrong.push(format!(
+                "{file} {words}: exit code {}, expected {exit} and \"{says}\"\n{text}",
+                report.exit_code()
+            ));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -48,13 +53,17 @@ fn every_case_ends_with_its_code_and_says_why() {
 #[test]
 fn every_file_of_the_folder_has_its_row() {
     let rows = rows();
-    for entry in std::fs::read_dir(folder()).expect("the folder") {
-        let name = entry.expect("an entry").file_name().into_string().expect("a name");
-        assert!(name == "EXPECTED.tsv" || rows.iter().any(|row| row.file == name), "{name} has no row");
+    for entry in std::fs::read_dir(folder()).expect("the cases directory should be readable") {
+        let name = entry
+            .expect("the directory entry should be readable")
+            .file_name()
+            .into_string()
+            .expect("the file name should be UTF-8");
+        assert!(name == "EXPECTED.tsv" || rows.iter().any(|row| row.file == name), "{name} has no row in EXPECTED.tsv");
     }
 }
 
-/// What is exported has the same verdict when it is judged again, in either form, or is refused.
+/// An export in either format must get the same verdict when checked again, unless the export is rejected.
 #[test]
 fn every_export_has_the_same_verdict_when_it_is_judged_again() {
     for Row { file, options: words, exit, .. } in rows().into_iter().filter(|row| row.exit < 2 || row.exit == 3) {
@@ -62,11 +71,11 @@ fn every_export_has_the_same_verdict_when_it_is_judged_again() {
         if folder().join(&file).is_dir() {
             continue;
         }
-        let bytes = std::fs::read(folder().join(&file)).expect("a file");
-        let recorded = read_with(bytes.as_slice(), &options.reading).expect("it was judged");
+        let bytes = std::fs::read(folder().join(&file)).expect("the case file should be readable");
+        let recorded = read_with(bytes.as_slice(), &options.reading).expect("a case with a verdict should parse");
         let verdict = check_history(&recorded.history, &recorded.options()).verdict;
         let (mut edn, mut jsonl) = (Vec::new(), Vec::new());
-        write_jsonl(&recorded.history, &mut jsonl).expect("memory takes everything");
+        write_jsonl(&recorded.history, &mut jsonl).expect("writing to a Vec cannot fail");
         let mut exports = vec![jsonl];
         match write_jepsen_edn(&recorded.history, &mut edn) {
             Ok(()) => exports.push(edn),

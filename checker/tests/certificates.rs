@@ -1,4 +1,4 @@
-//! The verifier refuses what has been tampered with.
+//! Tests that the verifier rejects tampered certificates.
 
 mod common;
 
@@ -16,30 +16,30 @@ fn judged(history: &History) -> KeyReport {
     check_history(history, &options()).keys.remove(0)
 }
 
-/// Changes a witness so that it cannot be right any more, whatever the history; `None` if it is too short for that.
+/// Corrupts a witness and describes the change. Returns `None` if the result is not guaranteed to be invalid.
 fn tamper(random: &mut Random, history: &History, witness: &mut Vec<u32>) -> Option<&'static str> {
     let at = random.below(witness.len() as u64) as usize;
     let operation = history.operation(witness[at]);
     match random.below(4) {
         0 => {
-            // Unknown outcomes may be left out, unless something observed them.
+            // An operation with an unknown outcome may be omitted, unless it was observed.
             let must_be_there = operation.end() < i64::MAX;
             witness.remove(at);
-            must_be_there.then_some("one left out")
+            must_be_there.then_some("an omitted operation")
         }
         1 => {
             witness.insert(random.below(witness.len() as u64) as usize, witness[at]);
-            Some("one twice")
+            Some("a duplicated operation")
         }
         2 => {
             witness[at] = history.len() as u32 + random.below(9) as u32;
-            Some("one that does not exist")
+            Some("a nonexistent operation")
         }
         _ => {
-            // Two that stand in the order of time, exchanged.
+            // Swap two operations that are ordered in real time.
             let other = (0..at).find(|other| history.operation(witness[*other]).end() < operation.invoke)?;
             witness.swap(at, other);
-            Some("two against time")
+            Some("a real-time order violation")
         }
     }
 }
@@ -97,13 +97,13 @@ fn a_counterexample_that_proves_nothing_is_refused() {
         seed += 1;
         let mut random = Random(seed);
         let mut shape = draw_shape(&mut random);
-        // A swap to the value it expects is a violation of its own where nobody else wrote that value.
+        // Use unique values: a swap to its own expected value is a separate violation if nothing else wrote that value.
         (shape.lies, shape.values) = (30, 0);
         let history = draw_history(&mut random, shape);
         let mut report = judged(&history);
         let Some(violation) = &mut report.violation else { continue };
-        // From the near-linear judge every required operation is needed. Failed calls are there for the story, and may
-        // be a violation of their own.
+        // Every required operation in a zone-check counterexample is necessary. Failed operations are included only for
+        // context, and may be a violation on their own.
         let story = violation.anomaly == quorate_checker::Anomaly::AbortedRead;
         if report.method != quorate_checker::Method::Zones || violation.operations.len() < 2 || story {
             continue;
@@ -112,12 +112,15 @@ fn a_counterexample_that_proves_nothing_is_refused() {
         let Some(at) = violation.operations.iter().position(needed) else { continue };
         let removed = violation.operations.remove(at);
         let result = verify(&history, &report, &options());
-        assert!(result.is_err(), "seed {seed}: without {removed} it still proves: {report:?}");
+        assert!(
+            result.is_err(),
+            "seed {seed}: the counterexample still verifies without operation {removed}: {report:?}"
+        );
         refused += 1;
     }
 }
 
-/// One key of another model: a history, its witness, and answers that do not fit.
+/// Builds a sequential single-key history and checks it under `model`.
 fn story(model: ModelKind, calls: &[(Kind, Value)]) -> (History, KeyReport, Options) {
     let mut history = History::new();
     let (client, key) = (history.client("c"), history.key("k"));
@@ -138,7 +141,7 @@ fn each_model_refuses_each_wrong_answer() {
     use Kind::{Add, Append, Dequeue, Enqueue, Read, Remove, Write};
     let (absent, one, two) = (Value::Absent, Value::Int(1), Value::Int(2));
     let text = Value::text;
-    // Each story is true; each wrong answer replaces the value at its place.
+    // Each history is valid. Each wrong result replaces the value at the given index.
     let stories = [
         (
             ModelKind::Kv,
@@ -200,7 +203,7 @@ fn each_model_refuses_each_wrong_answer() {
             let (wrong_history, wrong_report, _) = story(model, &wrong);
             assert_eq!(wrong_report.verdict, Verdict::Violation, "{model:?} {at} {lie}");
             assert_eq!(verify(&wrong_history, &wrong_report, &options), Ok(true), "{model:?} {at} {lie}");
-            // The old witness does not fit the new answers.
+            // The original witness must not explain the changed results.
             assert_eq!(verify(&wrong_history, &report, &options), Err(Refusal::Illegal(at as u32)), "{model:?} {lie}");
         }
     }
@@ -217,7 +220,7 @@ fn a_counterexample_of_strangers_or_with_one_operation_twice_is_refused() {
     assert_eq!(verify(&history, &report, &options()), Ok(true));
     for added in [0, 2, 7] {
         let mut wrong = report.clone();
-        wrong.violation.as_mut().expect("a stale read").operations.push(added);
+        wrong.violation.as_mut().expect("the stale read is a violation").operations.push(added);
         assert_eq!(verify(&history, &wrong, &options()), Err(Refusal::Foreign(added)));
     }
 }
@@ -236,12 +239,12 @@ fn a_counterexample_may_leave_out_what_found_an_empty_queue_but_not_what_may_hav
     let mut names = History::new();
     let (client, key) = (names.client("c"), names.key("k"));
     let early = Operation::new(client, key, Kind::Dequeue, Value::Absent, 0, 1);
-    // Lost: one was put in and nobody took it out. The early look into the empty queue may be left out.
+    // A lost element: enqueued but never dequeued. The early dequeue from the empty queue may be omitted.
     let lost = story(early.clone());
     let mut report = check_history(&lost, &options).keys.remove(0);
-    report.violation.as_mut().expect("lost").operations = vec![0, 2];
+    report.violation.as_mut().expect("the lost element is a violation").operations = vec![0, 2];
     assert_eq!(verify(&lost, &report, &options), Ok(true));
-    // A dequeue of unknown outcome may have taken it.
+    // A dequeue with an unknown outcome may have taken the element.
     let taken = story(early.unknown());
     assert_eq!(check_history(&taken, &options).verdict, Verdict::Ok);
     assert_eq!(verify(&taken, &report, &options), Err(Refusal::WriterMissing(1)));
@@ -269,7 +272,7 @@ fn a_text_is_swapped_only_where_it_is_what_the_swap_expected() {
     {
         let (history, report) = story(expected, failed, shown);
         assert_eq!((report.verdict, verify(&history, &report, &options)), (Verdict::Violation, Ok(true)));
-        // The order that explained the other answers does not explain these.
+        // The witness of the valid history must not explain these results.
         let witness = if failed { &wrong.1 } else { &right.1 };
         assert_eq!(verify(&history, witness, &options), Err(Refusal::Illegal(refused)), "{expected} {failed} {shown}");
     }
@@ -282,7 +285,8 @@ fn what_could_not_be_answered_after_a_lost_text_is_part_of_the_counterexample() 
     let text = Value::text;
     let swap = |from| Operation::cas(client, key, text(from), text("x"), 10, 15);
     let read = |shown, start| Operation::new(client, key, Kind::Read, text(shown), start, start + 5);
-    // Once "ab" stands there no answer shows a text that begins so; what is legal all the same proves nothing.
+    // No result starts with "ab", so the append leads to the lost state. The counterexample must extend past operations
+    // that are legal in that state.
     for (after, needed) in [
         (vec![swap("a")], 2),
         (vec![swap("b").failed(), read("x", 20)], 3),
@@ -296,7 +300,7 @@ fn what_could_not_be_answered_after_a_lost_text_is_part_of_the_counterexample() 
         after.into_iter().for_each(|operation| _ = history.push(operation));
         let report = check_history(&history, &options).keys.remove(0);
         assert_eq!((report.verdict, verify(&history, &report, &options)), (Verdict::Violation, Ok(true)), "{report:?}");
-        assert_eq!(report.violation.expect("a violation has its reason").operations.len(), needed);
+        assert_eq!(report.violation.expect("a violation verdict has a counterexample").operations.len(), needed);
     }
 }
 
@@ -335,7 +339,7 @@ fn a_counterexample_is_tried_up_to_64_operations() {
     history.push(Operation::new(client, key, Kind::Read, Value::Int(3), 1_000, 1_001));
     let mut report = judged(&history);
     let tried = |left_out: &[u32], report: &mut KeyReport| {
-        report.violation.as_mut().expect("a stale read").operations =
+        report.violation.as_mut().expect("the stale read is a violation").operations =
             (0..65).filter(|id| !left_out.contains(id)).collect();
         verify(&history, report, &options())
     };
@@ -346,7 +350,7 @@ fn a_counterexample_is_tried_up_to_64_operations() {
 
 #[test]
 fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_them() {
-    // Twenty that only look: which of them looked first does not matter.
+    // Twenty concurrent read-only operations, whose relative order does not matter.
     let look = |kind: Kind| {
         let mut history = History::new();
         let key = history.key("k");
@@ -362,7 +366,7 @@ fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_
         history.push(Operation::new(client, key, Kind::Read, Value::Absent, 300, 310));
         history
     };
-    // Twelve texts appended at one time: what an answer shows tells their order.
+    // Twelve concurrent appends, whose order a read determines.
     let mut texts = History::new();
     let key = texts.key("k");
     for letter in 'a'..='l' {
@@ -378,7 +382,7 @@ fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_
     {
         let options = Options { model, ..options() };
         let mut report = check_history(&history, &options).keys.remove(0);
-        let violation = report.violation.as_mut().expect("the last answer is stale");
+        let violation = report.violation.as_mut().expect("the last read is stale");
         violation.operations = (0..history.len() as u32).collect();
         assert_eq!(verify(&history, &report, &options), Ok(true), "{model:?}");
     }
@@ -386,7 +390,7 @@ fn a_counterexample_of_many_that_overlap_is_tried_without_trying_every_order_of_
 
 #[test]
 fn large_texts_do_not_fill_the_memory_while_they_are_tried() {
-    // Eight texts of 64 KiB appended at one time, and a write that may hide any of them: thousands of orders.
+    // Eight concurrent 64 KiB appends, and a write that may overwrite any of them: thousands of orders.
     let mut history = History::new();
     let key = history.key("k");
     for number in 0..8u8 {
@@ -399,6 +403,6 @@ fn large_texts_do_not_fill_the_memory_while_they_are_tried() {
     history.push(Operation::new(client, key, Kind::Read, Value::text("nobody wrote this"), 200, 210));
     let options = Options { model: ModelKind::Kv, ..options() };
     let mut report = check_history(&history, &options).keys.remove(0);
-    report.violation.as_mut().expect("a lie").operations = (0..10).collect();
+    report.violation.as_mut().expect("the impossible read is a violation").operations = (0..10).collect();
     assert_eq!(verify(&history, &report, &options), Err(Refusal::TooLarge(10)));
 }

@@ -1,4 +1,4 @@
-//! What a counterexample may leave out, and what it may not.
+//! Tests of which operations a counterexample may omit.
 
 mod common;
 
@@ -34,7 +34,7 @@ fn no_part_of_an_orderable_history_passes_for_a_counterexample() {
             other => panic!("seed {seed}: {other:?} {report:?}\n{:?}", history.operations()),
         }
     }
-    assert!(orderable > 2_000, "{orderable} parts were closed");
+    assert!(orderable > 2_000, "only {orderable} subsets contained all the writes they depend on");
 }
 
 #[test]
@@ -45,24 +45,32 @@ fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
     for round in 0..30 {
         history.push(write(1 + round % 2, 10 * round));
     }
-    // Of an operation that may still come nothing is explained that was over before.
+    // A pending operation cannot explain a result that completed before it began.
     history.push(Operation::cas(two, key, 1.into(), 7.into(), 400, 401).unknown());
     history.push(Operation::new(two, key, Kind::Read, 1.into(), 410, 420));
     history.push(write(1, 430));
     let mut report = judged(&history);
     assert_eq!(report.verdict, Verdict::Violation);
-    assert_eq!(verify(&history, &report, &options()), Ok(true), "what began after the last answer is not asked for");
+    assert_eq!(
+        verify(&history, &report, &options()),
+        Ok(true),
+        "operations that began after the last result are not required"
+    );
     minimize(&history, &mut report, &options());
-    let operations = &report.violation.as_ref().expect("a violation").operations;
-    assert_eq!(*operations, vec![28, 29, 31], "the last write of the value, what replaced it, and the late answer");
+    let operations = &report.violation.as_ref().expect("the report has a violation").operations;
+    assert_eq!(
+        *operations,
+        vec![28, 29, 31],
+        "expected the last write of the value, the write that replaced it, and the late read"
+    );
     assert_eq!(verify(&history, &report, &options()), Ok(true));
-    // One write of the value belongs to the story, and what replaced it makes it one.
+    // The counterexample needs one write of the value, and the write that replaced it.
     for (left_out, refusal) in [(0, Refusal::WriterMissing(0)), (1, Refusal::Orderable)] {
         let mut less = report.clone();
-        less.violation.as_mut().expect("a violation").operations.remove(left_out);
+        less.violation.as_mut().expect("the report has a violation").operations.remove(left_out);
         assert_eq!(verify(&history, &less, &options()), Err(refusal));
     }
-    // A write that only touches the one that replaced it may come after it.
+    // A write that ends at the instant its replacement begins may be ordered after it.
     let touching = |history: &History, at: usize, ret: i64| {
         let mut changed = History::new();
         let (key, client) = (changed.key("k"), changed.client("one"));
@@ -82,7 +90,7 @@ fn writes_that_were_surely_replaced_are_left_out_of_a_counterexample() {
     assert!(verify(&touching(&history, 29, 410), &report, &options()).is_err());
 }
 
-/// Calls of one key, which of them are shown, and what the verifier says of that.
+/// Each case has the operations of one key, the subset offered as a counterexample, and the verifier's expected result.
 #[test]
 fn what_stands_between_a_write_and_an_answer_is_told_by_time() {
     const V: i64 = 1;
@@ -98,37 +106,38 @@ fn what_stands_between_a_write_and_an_answer_is_told_by_time() {
     };
     let table = [
         (
-            "the write that was over last began first; still what ended before the other began is hidden",
+            "the write that completed last began first; a write that completed before the other began is still \
+             overwritten",
             vec![write(V, 0, 10), write(V, 44, 46), write(8, 50, 52), write(9, 40, 60), read(V, 70, 80)],
             vec![0, 2, 3, 4],
             Ok(true),
         ),
         (
-            "an answer that was asked for earlier and over later saw more",
+            "a read that began earlier and completed later can observe more writes",
             vec![write(V, 0, 10), write(V, 20, 22), write(8, 30, 32), read(V, 29, 90), read(V, 40, 50)],
             vec![0, 2, 3, 4],
             Err(Refusal::WriterMissing(1)),
         ),
         (
-            "the same, told the other way round",
+            "the same, with the reads listed in reverse order",
             vec![write(V, 0, 10), write(V, 20, 22), write(8, 30, 32), read(V, 29, 90), read(V, 40, 50)],
             vec![0, 2, 4, 3],
             Err(Refusal::WriterMissing(1)),
         ),
         (
-            "a swap stands between as a write does",
+            "a swap overwrites a value just as a write does",
             vec![write(V, 5, 6), write(V, 0, 21), write(7, 20, 22), swap(7, 8, 30, 32), read(V, 40, 50)],
             vec![0, 2, 3, 4],
             Ok(true),
         ),
         (
-            "a failed swap saw none of what was replaced before it was asked for",
+            "a failed swap cannot observe a value overwritten before it began",
             vec![write(8, 0, 10), write(V, 20, 22), swap(V, 9, 40, 50).failed()],
             vec![1, 2],
             Ok(true),
         ),
         (
-            "a failed swap may have seen what was not surely replaced",
+            "a failed swap may observe a value that was not definitely overwritten",
             vec![write(8, 0, 20), write(V, 20, 22), swap(V, 9, 40, 50).failed()],
             vec![1, 2],
             Err(Refusal::WriterMissing(0)),
@@ -155,7 +164,7 @@ fn what_is_there_at_first_needs_no_write_to_be_shown() {
     assert_eq!(claimed(&history, vec![1, 2]), Ok(true));
 }
 
-/// What the verifier says to these operations as a counterexample.
+/// Returns the verifier's result for `operations` offered as a counterexample.
 fn claimed(history: &History, operations: Vec<u32>) -> Result<bool, Refusal> {
     let mut report = judged(history);
     let (key, anomaly, words) = (report.key, Anomaly::NoOrder, String::new());
@@ -171,7 +180,7 @@ fn a_story_of_the_near_linear_judge_is_left_as_it_is() {
     history.push(Operation::new(client, key, Kind::Write, 3.into(), 0, 1).failed());
     history.push(Operation::new(client, key, Kind::Read, 3.into(), 2, 3));
     let mut report = judged(&history);
-    let before = report.violation.clone().expect("an aborted read");
+    let before = report.violation.clone().expect("the aborted read is a violation");
     assert_eq!((before.anomaly, before.operations.len()), (Anomaly::AbortedRead, 2));
     minimize(&history, &mut report, &options());
     assert_eq!(report.violation, Some(before));

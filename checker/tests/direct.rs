@@ -1,4 +1,4 @@
-//! Direct methods against a judge that tries every order on a plain object, and what each of them tells.
+//! Tests of the direct (search-free) checkers: agreement with a brute-force oracle, and the violations they report.
 
 mod common;
 
@@ -11,7 +11,7 @@ use quorate_checker::{
     check_history, verify, write_jsonl,
 };
 
-/// How many histories are drawn of each model.
+/// Returns the number of histories to generate per model.
 fn drawn() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
 }
@@ -24,15 +24,15 @@ fn list(items: &[i64]) -> Value {
     Value::List(Arc::new(items.iter().map(|item| Value::Int(*item)).collect()))
 }
 
-/// What is drawn of one history.
+/// The parameters of one generated history.
 struct Shape {
     model: ModelKind,
-    /// Percent of elements that are drawn again; 100 for a counter whose amounts differ.
+    /// Percentage of elements that repeat. For a counter, the percentage of increments with a random amount.
     repeats: u64,
     lies: u64,
     unknowns: u64,
     fails: u64,
-    /// How far calls reach: few for many ties.
+    /// Bound on the duration of an operation. Small values produce many ties.
     length: u64,
 }
 
@@ -91,7 +91,7 @@ fn shown(model: ModelKind, items: &[i64]) -> Value {
     list(&items)
 }
 
-/// Answers every call as the object would, and lies now and then.
+/// Fills in each result as a correct object would, and occasionally injects a wrong one.
 fn answer(random: &mut Random, shape: &Shape, calls: &mut [Call]) {
     let mut items: Vec<i64> = Vec::new();
     for Call { operation, number, .. } in calls {
@@ -154,7 +154,7 @@ fn each_method_agrees_with_brute_force_and_its_certificates_verify() {
             let report = check_history(&history, &options(model));
             let show = || {
                 let mut text = Vec::new();
-                write_jsonl(&history, &mut text).expect("memory takes everything");
+                write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
                 format!("{model:?} seed {seed} {:?}\n{}", report.keys.first(), String::from_utf8_lossy(&text))
             };
             assert_eq!(report.verdict, if expected { Verdict::Ok } else { Verdict::Violation }, "{}", show());
@@ -168,11 +168,15 @@ fn each_method_agrees_with_brute_force_and_its_certificates_verify() {
             }
         }
         let least = drawn() / 20;
-        assert!(ok > least && broken > least && open > 0, "{model:?}: {ok} ok, {broken} broken, {open} open");
+        assert!(
+            ok > least && broken > least && open > 0,
+            "{model:?}: {ok} ok, {broken} violations, {open} left to search"
+        );
     }
 }
 
-/// `client call element from until`, one a line; `?` for an unknown outcome, `!` for a failed one, `~` for an eventual level.
+/// Parses one operation per line: `client call element from-until`. The suffix `?` marks an unknown outcome, `!` a
+/// failure, and `~` an eventual level.
 fn history(lines: &str) -> History {
     let mut history = History::new();
     let key = history.key("k");
@@ -217,11 +221,12 @@ fn judged(model: ModelKind, lines: &str) -> (History, Report) {
     (history, report)
 }
 
-/// The anomaly, the operations by line from 0, and the sentence.
+/// Expects a violation from a direct checker. Returns the anomaly, the operations (as 0-based line indices) and the
+/// description.
 fn broken(model: ModelKind, lines: &str) -> (Anomaly, Vec<u32>, String) {
     let (_, report) = judged(model, lines);
     assert_eq!((report.verdict, report.keys[0].method), (Verdict::Violation, Method::Direct), "{lines}");
-    let violation = report.keys[0].violation.clone().expect("a violation");
+    let violation = report.keys[0].violation.clone().expect("the report has a violation");
     (violation.anomaly, violation.operations, violation.words)
 }
 
@@ -245,7 +250,7 @@ fn a_set_names_the_missing_element_its_add_and_the_read() {
     assert_eq!(broken(set, "a get {1} 0-1\n b add 1 2-3").0, Anomaly::Torn);
     assert_eq!(broken(set, "a get {1} 2-3\n b add 1 0-1!").0, Anomaly::AbortedRead);
     assert_eq!(broken(set, "a get {1} 2-3").0, Anomaly::NeverWritten);
-    // The second add began when the first was over, and a read shows it alone.
+    // The second add began after the first completed, but a read contains only the second.
     assert_eq!(broken(set, "a add 1 0-1\n b add 2 2-9\n c get {2} 0-9").1, vec![2, 0, 1]);
     is_ok(set, "a add 1 0-1\n b add 2 1-9\n c get {2} 0-9");
     is_ok(set, "a add 1 0-1\n b add 2 0-9?\n c get {1,2} 3-4\n d add 3 0-1?\n c add 4 1-9\n c get {1,2} 9-9");
@@ -294,7 +299,7 @@ fn a_queue_names_the_overtaken_element_and_what_was_inside() {
 
 #[test]
 fn an_empty_answer_is_refuted_by_as_many_elements_as_it_takes() {
-    // Each element is put in before the one before is taken, hundreds in a row.
+    // A chain of hundreds of elements, each enqueued before the previous one is dequeued.
     let mut lines = String::from("z deq nil 5-9000\n");
     for at in 0..1_000 {
         lines.push_str(&format!(
@@ -316,7 +321,7 @@ fn a_dequeue_of_unknown_outcome_leaves_a_search_only_where_something_stayed() {
     let queue = ModelKind::Queue;
     is_ok(queue, "a enq 1 0-1\n b deq 1 2-3\n c deq nil 0-4?\n d deq nil 5-6");
     let (_, report) = judged(queue, "a enq 1 0-1\n c deq nil 0-4?\n d deq nil 5-6");
-    let premise = "a dequeue of unknown outcome may have taken what nobody else took";
+    let premise = "a dequeue with an unknown outcome may have taken an element that no other dequeue returned";
     assert_eq!((report.verdict, report.keys[0].premise), (Verdict::Ok, Some(premise)));
 }
 
@@ -335,9 +340,9 @@ fn a_lock_names_who_held_it() {
     assert_eq!(broken(lock, "a release nil 3-4").0, Anomaly::NotHeld);
     is_ok(lock, "a acquire nil 1-2\n a release nil 3-9?\n b acquire nil 3-4\n c acquire nil 0-9?");
     is_ok(lock, "a acquire nil 0-2\n a release nil 3-9\n b acquire nil 1-4\n b release nil 5-6");
-    // Given back and taken at one moment.
+    // Released and acquired at the same instant.
     is_ok(lock, "a acquire nil 0-2\n a release nil 5-6\n b acquire nil 1-5\n b release nil 7-8");
-    // Nobody knows whether it was given back, but there was nothing to give.
+    // A release with an unknown outcome is harmless when the lock is not held.
     is_ok(lock, "a acquire nil 1-2\n a release nil 3-4\n a release nil 5-6?");
     let fenced = ModelKind::FencedLock;
     let first = "a acquire 5 1-2\n a release nil 3-4\n";
@@ -368,9 +373,9 @@ fn a_counter_names_the_read_and_what_it_can_show() {
     );
     assert_eq!(broken(counter, "a add 5 0-1\n b add 3 2-3\n c get 9 4-5").1, vec![2]);
     assert!(broken(counter, "a add 5 0-1\n c get 3 0-9").2.ends_with("is a multiple of 5, and 3 is none"));
-    // Each read alone is possible, but nothing is ever taken away.
+    // Each read is possible on its own, but the counter never decreases.
     assert_eq!(broken(counter, "a add 5 0-9\n b add 3 0-9\n c get 5 1-2\n c get 3 3-4").1, vec![2, 3]);
-    // What was added between two reads is missing from the second, whatever was there before.
+    // The second read must include the increment between the two reads, whatever the first included.
     assert_eq!(broken(counter, "x add 1 0-9\n y add 1 0-9\n c get 1 1-2\n a add 1 3-4\n c get 1 5-6").1, vec![2, 4]);
     is_ok(counter, "x add 1 0-9\n y add 1 0-9?\n c get 1 1-2\n a add 1 3-4\n c get 3 5-6");
     is_ok(counter, "a add -2 0-9\n b get -2 1-2\n b get nil 0-0");
@@ -383,12 +388,12 @@ fn a_sum_that_grows_and_shrinks_stays_between_its_bounds() {
     assert_eq!(broken(counter, "a add 5 0-1\n b add -3 0-1\n c get 3 2-3").1, vec![2]);
     let (_, report) = judged(counter, "a add 5 0-1\n b add -3 0-1\n c get 2 2-3");
     assert_eq!((report.verdict, report.keys[0].method), (Verdict::Ok, Method::Search));
-    // The greatest of all reads that were over, not the last of them.
+    // The lower bound is the largest of all completed reads, not the latest.
     let reads = "x add 5 0-99\n y add 2 0-99\n z add 3 0-99\n a get 10 0-2\n b get 5 0-3\n c get 7 5-6";
     assert_eq!(broken(counter, reads).1, vec![3, 5]);
 }
 
-/// The verdict and the operations that show it, where keys hold something at first.
+/// Checks a history with the initial value `init`. Returns the verdict, the method and the counterexample.
 fn from(model: ModelKind, init: Value, lines: &str) -> (Verdict, Method, Vec<u32>) {
     let (history, options) = (history(lines), Options { init, ..options(model) });
     let report = check_history(&history, &options);
@@ -416,22 +421,22 @@ fn what_a_method_does_not_know_it_leaves_out_or_to_the_search() {
         assert_eq!(report.keys[0].method, Method::Search, "{lines}");
         report.verdict
     };
-    // A read that does not say what it saw.
+    // A read with an unknown result.
     is_ok(ModelKind::Counter, "a add 5 0-1\n b get any 2-3\n c get 5 4-5");
     is_ok(ModelKind::Set, "a add 5 0-1\n b get any 2-3\n c get {5} 4-5");
     is_ok(ModelKind::Queue, "a enq 1 0-1\n b get any 2-3\n c deq 1 4-5");
-    // One that may show what is old.
+    // A read at an eventual level, which may be stale.
     is_ok(ModelKind::Counter, "a add 5 0-1\n b get 0 2-3~\n c get 5 4-5");
-    // A queue that is read as a whole.
+    // A read of the whole queue.
     let two = "a enq 1 0-1\n a enq 2 2-3\n";
     assert_eq!(searched(ModelKind::Queue, &format!("{two} b get {{1,2}} 4-5")), Verdict::Ok);
     assert_eq!(searched(ModelKind::Queue, &format!("{two} b get {{2,1}} 4-5")), Verdict::Violation);
     is_ok(ModelKind::Queue, &format!("{two} b get {{2,1}} 4-5?"));
-    // A lock of which one token is not known: those that are have to grow all the same.
+    // One fencing token is unknown; the known ones must still increase.
     let untold = "a acquire 7 1-2\n a release nil 3-4\n b acquire nil 5-6\n b release nil 7-8\n";
     assert_eq!(searched(ModelKind::FencedLock, &format!("{untold} c acquire 8 9-10")), Verdict::Ok);
     assert_eq!(broken(ModelKind::FencedLock, &format!("{untold} c acquire 6 9-10")).0, Anomaly::TokenBack);
-    // Where a counter began at a number, nothing is another number.
+    // If a counter starts at a nonzero value, a nil read is a wrong value.
     let ten = Value::Int(10);
     assert_eq!(from(ModelKind::Counter, ten, "a add 5 0-1\n b get nil 2-3").0, Verdict::Violation);
 }

@@ -1,9 +1,9 @@
-//! The examples that Elle's own tests publish, with the verdicts published there.
+//! The examples from Elle's test suite, checked against their published verdicts.
 //!
-//! Each row tells the transactions, the anomalies that Elle names and we must find (others may stand beside them), and
-//! the weakest levels that it rules out. Elle's models that are no level here stand for those that imply them: consistent
-//! view, cursor stability and update atomic for snapshot isolation, read atomic likewise. Where the difference of a row
-//! is ours on purpose, it says why.
+//! Each row has the transactions, the anomalies that Elle reports and we must find (we may find more), and the weakest
+//! levels ruled out. An Elle model that has no level here maps to a level that implies it: consistent view, cursor
+//! stability, update atomic and read atomic all map to snapshot isolation. A comment explains each deliberate
+//! difference.
 
 mod common;
 #[allow(dead_code)]
@@ -14,23 +14,23 @@ use quorate_checker::Verdict;
 use quorate_checker::txn::{Level, Order, RegisterOrder, TxnOptions, check_transactions, verify};
 use txns::{Tx, history};
 
-/// When the transactions of a row run.
+/// The schedule of a row's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When {
-    /// All at once, each by a client of its own.
+    /// All concurrent, each on its own client.
     Together,
-    /// One after the other, each by a client of its own.
+    /// Sequential, each on its own client.
     InTurn,
-    /// The same, but the last two run at once.
+    /// Sequential, except that the last two are concurrent.
     LastTwoTogether,
-    /// One after the other, by the clients named.
+    /// Sequential, on the given clients.
     By(&'static [u8]),
 }
 
 struct Row {
     name: &'static str,
     when: When,
-    /// `!` in front: it failed; `?`: nobody knows.
+    /// The transactions. The prefix `!` marks a failure and `?` an unknown outcome.
     txns: &'static [&'static str],
     order: Order,
     registers: RegisterOrder,
@@ -67,7 +67,7 @@ const LISTS: [Row; 28] = [
         &["ax1", "ax2", "rx1", "rx12"],
         Realtime,
         &["G-single-realtime"],
-        // Elle has no strong form of repeatable read.
+        // Elle has no strong variant of repeatable read.
         &["strict-snapshot-isolation", "strict-repeatable-read"],
     ),
     row(
@@ -138,7 +138,7 @@ const LISTS: [Row; 28] = [
         SNAPSHOT_AND_REPEATABLE,
     ),
     row(
-        "two neighbouring anti-dependencies are no G-nonadjacent",
+        "two adjacent anti-dependencies are not G-nonadjacent",
         InTurn,
         &["rx5 ay1", "ry az2", "rz a{3", "r{3 a|4", "r| ax5"],
         Data,
@@ -199,14 +199,14 @@ const LISTS: [Row; 28] = [
 ];
 
 const REGISTERS: [Row; 13] = [
-    // Elle's own comment calls its verdict on this one, valid, a bug.
-    row("a value that nobody wrote", InTurn, &["wx1", "gx2"], Realtime, &["never-written"], &["read-uncommitted"]),
+    // Elle considers this history valid, and a comment in Elle calls that a bug.
+    row("a value that was never written", InTurn, &["wx1", "gx2"], Realtime, &["never-written"], &["read-uncommitted"]),
     Row {
         registers: RegisterOrder::Linearizable,
         ..row(
-            "a value back again",
+            "a value reappears",
             InTurn,
-            // Somebody writes the 2 at last.
+            // The last transaction writes the 2.
             &["wx1", "gx2", "gx1", "wx2"],
             Data,
             &["cyclic-versions"],
@@ -234,7 +234,7 @@ const REGISTERS: [Row; 13] = [
         ..row(
             "G2-item, linearizable keys",
             LastTwoTogether,
-            // The first writes what Elle takes for the initial state.
+            // The first transaction writes what Elle uses as the initial state.
             &["wx1 wy1", "gx1 gy1", "gx1 wy2", "gy1 wx2"],
             Data,
             &["G2-item"],
@@ -242,7 +242,7 @@ const REGISTERS: [Row; 13] = [
         )
     },
     row("initial state", Together, &["gx gy1", "wy1 wx2"], Realtime, &["G-single"], SNAPSHOT_AND_REPEATABLE),
-    // Elle needs the option wfr-keys for this; for us it is always on, being certain.
+    // Elle needs its `wfr-keys` option for this. Here the inference is always on, because it is sound.
     row(
         "writes follow reads",
         Together,
@@ -289,11 +289,13 @@ fn every_published_example_has_the_published_verdict() {
     for row in LISTS.iter().chain(&REGISTERS) {
         let history = history(&transactions(row));
         let options = TxnOptions { order: row.order, registers: row.registers, ..TxnOptions::default() };
-        let report = check_transactions(&history, &options).expect("well-formed");
+        let report = check_transactions(&history, &options).expect("the history is well-formed");
         verify(&history, &report, &options).unwrap_or_else(|refused| panic!("{}: {refused}\n{report:#?}", row.name));
         let found: Vec<String> = report.findings.iter().map(|finding| finding.anomaly.name()).collect();
         let is_missing = |anomaly: &&&str| !found.iter().any(|name| name == **anomaly);
-        wrong.extend(row.anomalies.iter().filter(is_missing).map(|anomaly| format!("{}: no {anomaly}", row.name)));
+        wrong.extend(
+            row.anomalies.iter().filter(is_missing).map(|anomaly| format!("{}: {anomaly} was not found", row.name)),
+        );
         let broken: Vec<Level> = Level::all().filter(|level| report.verdict(*level) == Verdict::Violation).collect();
         let weakest =
             broken.iter().filter(|level| broken.iter().all(|other| level == &other || !level.implies(*other)));
@@ -302,7 +304,10 @@ fn every_published_example_has_the_published_verdict() {
         weakest.sort();
         expected.sort();
         if weakest != expected {
-            wrong.push(format!("{}: {weakest:?}, not {expected:?}; {found:?}", row.name));
+            wrong.push(format!(
+                "{}: weakest violated levels are {weakest:?}, expected {expected:?}; anomalies found: {found:?}",
+                row.name
+            ));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -1,7 +1,7 @@
-//! Drawn histories against Elle itself, where it is at hand.
+//! Differential tests against Elle on generated histories.
 //!
-//! `QUORATE_ELLE` is a class path with Elle and what it needs (the jar of `elle-cli`, for one); nobody has that by chance,
-//! so these tests run when they are asked for. `QUORATE_CHECKER_HISTORIES` sets how many histories of each kind are drawn (default 2,000).
+//! `QUORATE_ELLE` must be a class path with Elle and its dependencies (for example the `elle-cli` jar), so these tests
+//! are ignored by default. `QUORATE_CHECKER_HISTORIES` sets the number of histories of each kind (default 2,000).
 
 mod common;
 #[allow(dead_code)]
@@ -16,7 +16,7 @@ use quorate_checker::txn::{Isolation, Level, Order, Shape, TxnOptions, TxnReport
 use quorate_checker::{NEVER, Outcome, Verdict};
 use txns::{ALL_RUNS, Load, Mop, Tx, draw, history};
 
-/// Elle has no strong forms of repeatable read.
+/// Returns the levels that Elle also has. It has no strong variants of repeatable read.
 fn levels() -> impl Iterator<Item = Level> {
     Level::all().filter(|level| level.isolation != Isolation::RepeatableRead || level.order == Order::Data)
 }
@@ -35,18 +35,18 @@ fn edn(mop: &Mop, answered: bool) -> String {
     }
 }
 
-/// The events in order, each a transaction and whether it ends. Elle goes by that order alone, so each event becomes a
-/// moment of its own.
+/// Returns the events in order, each as a transaction index and whether it is the completion. Elle uses only that
+/// order, so each event is given a distinct time.
 fn order(txs: &mut [Tx]) -> Vec<(usize, bool)> {
     let mut events: Vec<(i64, u8, usize)> = Vec::new();
     for (at, tx) in txs.iter().enumerate() {
-        // At one time clients end what they had begun before, and then begin anew.
+        // At equal times, completions of earlier transactions come before new invocations.
         events.extend([(tx.invoke, 1, at), (tx.end, if tx.end == tx.invoke { 2 } else { 0 }, at)]);
     }
     events.sort_unstable();
     let mut times = 0..;
     let place = |(_, rank, at): (i64, u8, usize)| {
-        let (tx, now, ends) = (&mut txs[at], times.next().expect("endless"), rank != 1);
+        let (tx, now, ends) = (&mut txs[at], times.next().expect("the range is unbounded"), rank != 1);
         match ends {
             true if tx.end != NEVER => tx.end = now,
             true => {}
@@ -72,7 +72,7 @@ fn events(txs: &[Tx], order: &[(usize, bool)]) -> String {
     order.iter().map(event).collect::<Vec<_>>().join(" ")
 }
 
-/// What Elle says of each history: the levels that cannot hold, and its anomalies.
+/// Runs Elle, and returns for each history the levels it rules out and the anomalies it finds.
 fn ask_elle(class_path: &str, workload: &str, drawn: &[(Vec<Tx>, String)]) -> Vec<(Vec<String>, String)> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/elle.clj");
     let mut elle = Command::new("java")
@@ -80,36 +80,37 @@ fn ask_elle(class_path: &str, workload: &str, drawn: &[(Vec<Tx>, String)]) -> Ve
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("java runs");
+        .expect("java should start");
     let names: Vec<String> = levels().map(|level| format!(":{}", elles_name(level))).collect();
     let asked: Vec<String> = drawn
         .iter()
         .map(|(_, events)| format!("{{:workload {workload:?}, :levels [{}], :history [{events}]}}\n", names.join(" ")))
         .collect();
-    let mut stdin = elle.stdin.take().expect("piped");
+    let mut stdin = elle.stdin.take().expect("stdin is piped");
     let writer = std::thread::spawn(move || stdin.write_all(asked.concat().as_bytes()));
-    let output = elle.wait_with_output().expect("it ends");
-    writer.join().expect("no panic").expect("it reads everything");
-    let output = String::from_utf8(output.stdout).expect("text");
+    let output = elle.wait_with_output().expect("Elle should exit");
+    writer.join().expect("the writer thread should not panic").expect("Elle should read all its input");
+    let output = String::from_utf8(output.stdout).expect("Elle's output should be UTF-8");
     let answers = output.lines().map(|line| {
-        let (broken, anomalies) = line.split_once(';').expect("levels ; anomalies");
+        let (broken, anomalies) = line.split_once(';').expect("each output line should be `levels ; anomalies`");
         (broken.split_whitespace().map(String::from).collect(), anomalies.trim().to_string())
     });
     answers.collect()
 }
 
-/// Is a difference one that we know of? Where Elle blames and we do not, or the other way round.
+/// Returns whether a disagreement is a known difference. `elle_rejects` is true if Elle reports a violation and we do
+/// not.
 fn is_known(level: Level, elle: bool, report: &TxnReport) -> bool {
     let found = |shape: Shape| report.findings.iter().any(|finding| finding.anomaly.shape == shape);
     if elle {
-        // Reads that contradict each other leave no order of overwrites to hold a history to; and that a register's write
-        // comes after what its transaction had read is certain only where reads mean something.
+        // With incompatible reads there is no write order to check against. And that a register write follows the
+        // version its transaction read is certain only above read uncommitted.
         let has_no_order = found(Shape::IncompatibleOrder) || report.registers > 0;
         return has_no_order && level.isolation == Isolation::ReadUncommitted;
     }
-    // A value that nobody wrote is none of Elle's anomalies, nor is a list that shows appends of one transaction the wrong way
-    // round; overwrites with a failed one between them count here; and of registers more versions are ordered, by every read
-    // and not the first of each transaction alone. Of a cycle by the order of clients Elle may tell another, by real time.
+    // We find more than Elle in these cases: a never-written value, two appends of one transaction in the wrong order,
+    // write-write edges across a failed write, and register versions (ordered by every read, not only a transaction's
+    // first). Elle may also report a real-time cycle where we report a process-order one.
     let by_clients = level.order == Order::Process;
     found(Shape::NeverWritten)
         || found(Shape::Internal)
@@ -139,11 +140,11 @@ fn draw_one(seed: u64, lists: bool) -> (Vec<Tx>, String) {
 }
 
 fn compare(lists: bool) {
-    let class_path = std::env::var("QUORATE_ELLE").expect("QUORATE_ELLE says where Elle is");
+    let class_path = std::env::var("QUORATE_ELLE").expect("QUORATE_ELLE must be set to Elle's class path");
     let count = std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000);
     let drawn: Vec<(Vec<Tx>, String)> = (0..count).map(|seed| draw_one(seed, lists)).collect();
     let answers = ask_elle(&class_path, if lists { "list-append" } else { "rw-register" }, &drawn);
-    assert_eq!(answers.len(), drawn.len(), "one answer each");
+    assert_eq!(answers.len(), drawn.len(), "Elle should return one result per history");
     let (mut equal, mut broken, mut known, mut gave_up, mut different) = (0, 0, 0, 0, Vec::new());
     for (seed, ((txs, events), (not, anomalies))) in drawn.iter().zip(&answers).enumerate() {
         if not.iter().any(|level| level == "gave-up") {
@@ -151,7 +152,7 @@ fn compare(lists: bool) {
             continue;
         }
         let (history, options) = (history(txs), TxnOptions::default());
-        let report = check_transactions(&history, &options).expect("well-formed");
+        let report = check_transactions(&history, &options).expect("the history is well-formed");
         assert!(verify(&history, &report, &options).is_ok(), "seed {seed}");
         let blamed = |level: Level| (not.contains(&elles_name(level)), report.verdict(level) == Verdict::Violation);
         let differing: Vec<Level> = levels().filter(|level| blamed(*level).0 != blamed(*level).1).collect();
@@ -164,23 +165,26 @@ fn compare(lists: bool) {
             let found: Vec<String> = report.findings.iter().map(|finding| finding.anomaly.name()).collect();
             let levels: Vec<String> = differing.iter().map(|level| level.name()).collect();
             let events = events.replace("} {", "}\n{");
-            different.push(format!("seed {seed}: {levels:?}, Elle found {anomalies}, here {found:?}\n{events}"));
+            different.push(format!(
+                "seed {seed}: disagreement at {levels:?}; Elle found {anomalies}, we found {found:?}\n{events}"
+            ));
         }
     }
     println!(
-        "{equal} judged alike at every level ({broken} broken), {known} differ as they should, {gave_up} without an answer"
+        "{equal} agree at every level ({broken} with violations), {known} have known differences, Elle gave up on \
+         {gave_up}"
     );
-    assert!(different.is_empty(), "{} differ:\n{}", different.len(), different.join("\n"));
+    assert!(different.is_empty(), "{} histories disagree:\n{}", different.len(), different.join("\n"));
 }
 
 #[test]
-#[ignore = "needs Elle, at QUORATE_ELLE"]
+#[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
 fn lists_are_judged_as_elle_does() {
     compare(true);
 }
 
 #[test]
-#[ignore = "needs Elle, at QUORATE_ELLE"]
+#[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
 fn registers_are_judged_as_elle_does() {
     compare(false);
 }

@@ -1,4 +1,4 @@
-//! Whoever waits gets an answer: time that is over and a signal end the reading and every kind of judging.
+//! Cancellation tests: a deadline or a stop signal ends reading and every kind of check.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,13 +13,13 @@ use quorate_checker::{
     check_stream, read_jsonl, run,
 };
 
-/// A pipe with a name, gone at the end.
+/// A named pipe that is removed on drop.
 struct Pipe(PathBuf);
 
 impl Pipe {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("quorate-checker-{name}-{}", std::process::id()));
-        let made = Command::new("mkfifo").arg(&path).status().expect("every system with pipes has mkfifo");
+        let made = Command::new("mkfifo").arg(&path).status().expect("mkfifo should be available");
         assert!(made.success());
         Pipe(path)
     }
@@ -27,7 +27,7 @@ impl Pipe {
 
 impl Drop for Pipe {
     fn drop(&mut self) {
-        std::fs::remove_file(&self.0).expect("our own pipe");
+        std::fs::remove_file(&self.0).expect("the test's pipe should be removable");
     }
 }
 
@@ -42,14 +42,14 @@ fn ended_by(report: &RunReport) -> Option<&'static str> {
     }
 }
 
-/// Lines of `client call value`, one call after another.
+/// Builds a sequential history from (client, function, value) triples.
 fn history(calls: &[(&str, &str, &str)]) -> History {
     let line = |(at, (client, call, value)): (usize, &(&str, &str, &str))| {
         let (begin, end) = (at * 10, at * 10 + 5);
         format!("{{\"p\":\"{client}\",\"f\":\"{call}\",\"k\":\"k\",\"v\":{value},\"inv\":{begin},\"ret\":{end}}}\n")
     };
     let lines: String = calls.iter().enumerate().map(line).collect();
-    read_jsonl(lines.as_bytes()).expect("well-formed")
+    read_jsonl(lines.as_bytes()).expect("the history is well-formed")
 }
 
 #[test]
@@ -65,9 +65,9 @@ fn a_pipe_that_says_nothing_keeps_nobody_waiting() {
         let report = std::thread::scope(|scope| {
             let waiting = scope.spawn(|| judged(stream, None, &flag));
             flag.store(true, Ordering::Relaxed);
-            waiting.join().expect("no panic")
+            waiting.join().expect("the checker thread should not panic")
         });
-        // Of a stream nothing had come, and so nothing was judged.
+        // The stream had no operations yet, so nothing was checked.
         assert_eq!((ended_by(&report), report.exit_code()), if stream { (None, 4) } else { (Some("a signal"), 3) });
     }
     let late = judged(false, Some(Duration::from_millis(1)), &Arc::default());
@@ -82,7 +82,7 @@ fn a_stream_that_is_ended_tells_what_it_knows() {
         "{\"p\":\"a\",\"f\":\"get\",\"k\":\"k\",\"inv\":0}\n{\"p\":\"a\",\"ret\":1,\"r\":\"ok\",\"v\":\"never\"}\n";
     let judge = |text: &str, stop: Stop| {
         let options = Options { stop, ..Options::default() };
-        let report = check_stream(text.as_bytes(), &options).expect("well-formed");
+        let report = check_stream(text.as_bytes(), &options).expect("the history is well-formed");
         (report.verdict, report.ended, report.operations > 0)
     };
     assert_eq!(judge(&good, Stop::default()), (Verdict::Ok, None, true));
@@ -92,12 +92,13 @@ fn a_stream_that_is_ended_tells_what_it_knows() {
 
 #[test]
 fn what_a_signal_ends_is_unknown_at_every_level() {
-    // No one order: each reads the other's value twice over. The values repeat, so only a search knows.
+    // Not sequentially consistent: each client reads the other's value twice. The values repeat, so only a search can
+    // decide.
     let calls = [("a", "put", "1"), ("b", "put", "2"), ("a", "put", "1"), ("a", "get", "2"), ("b", "get", "1")];
     let history = history(&[&calls[..], &[("a", "get", "1"), ("b", "get", "2"), ("a", "get", "2")]].concat());
     let judged = |stop: Stop| {
         let options = Options { stop, ..Options::default() };
-        // What was known before the signal stays known.
+        // Run the linearizability check without the signal, so that only the weaker levels are cancelled.
         let report = check_history(&history, &Options::default());
         ladder(&history, &report, &options).verdict(Level::Sequential)
     };
@@ -110,7 +111,7 @@ fn a_signal_ends_the_judging_of_transactions() {
     let history = history(&[("a", "txn", "[[\"append\",1,1]]"), ("b", "txn", "[[\"r\",1,[1]]]")]);
     let ended = |stop: Stop| {
         let options = TxnOptions { stop, ..TxnOptions::default() };
-        check_transactions(&history, &options).expect("well-formed").ended
+        check_transactions(&history, &options).expect("the history is well-formed").ended
     };
     assert_eq!((ended(Stop::default()), ended(told_to_end())), (None, Some("a signal")));
 }

@@ -1,7 +1,7 @@
-//! Every form with every object at every level: two small histories each, one that is as it should be and one that is not.
+//! Tests every input format with every data type at every level, using one valid and one invalid history each.
 //!
-//! The files are written here, as recorders write them, and by none of the library's own writers. What each form gives is
-//! judged like the first, at every level that the object has.
+//! The files are written here in the style of real recorders, without the library's own writers. Every format must give
+//! the same verdicts as the first, at every level defined for the data type.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -42,10 +42,10 @@ impl Shown {
     }
 }
 
-/// Who calls what, with what, and what comes back.
+/// An operation: its process, function, argument and result.
 type Call = (u8, &'static str, Shown, Shown);
 
-/// An object, calls one after another, the last call as it should be and as it should not.
+/// A test case: the data type, a sequential prefix of operations, and a valid and an invalid final operation.
 type Object = (&'static str, &'static [Call], Call, Call);
 
 const OBJECTS: [Object; 10] = [
@@ -114,7 +114,8 @@ const OBJECTS: [Object; 10] = [
 const FORMS: [&str; 7] =
     ["jsonl", "jepsen-edn", "jepsen-json", "history.txt", "jepsen-log", "csv of events", "csv of calls"];
 
-/// The calls in this form; `None` where it has no words for them: a field of a table is no list.
+/// Renders the operations in a format. Returns `None` if the format cannot express them: a CSV field cannot hold a
+/// list.
 fn written(form: &str, calls: &[Call]) -> Option<String> {
     let mut text = String::from(match form {
         "csv of events" => "process,type,f,from,value\n",
@@ -169,7 +170,7 @@ fn written(form: &str, calls: &[Call]) -> Option<String> {
     Some(text)
 }
 
-/// The verdict of a run, and what each level says that the object has.
+/// Returns the overall verdict, and the verdict at each level defined for the data type.
 fn verdicts(recorded: &Recorded) -> (Verdict, BTreeMap<Level, Verdict>) {
     let options = Options { certificates: true, ..recorded.options() };
     let report = check_history(&recorded.history, &options);
@@ -178,28 +179,25 @@ fn verdicts(recorded: &Recorded) -> (Verdict, BTreeMap<Level, Verdict>) {
     (report.verdict, asked.map(judged).collect())
 }
 
-/// The page: how many histories each cell has.
+/// Renders `FORMS.md`: the number of histories per format, data type and level.
 fn page(counts: &BTreeMap<(usize, Level), BTreeMap<&str, usize>>) -> String {
     let mut text = String::from(HEAD);
-    writeln!(text, "| object | level | {} |", FORMS.join(" | ")).expect("a text");
-    writeln!(text, "|---|---|{}", "---|".repeat(FORMS.len())).expect("a text");
+    writeln!(text, "| object | level | {} |", FORMS.join(" | ")).expect("writing to a String cannot fail");
+    writeln!(text, "|---|---|{}", "---|".repeat(FORMS.len())).expect("writing to a String cannot fail");
     for ((object, level), forms) in counts {
         let cell = |form: &&str| forms.get(form).map_or("-".to_string(), usize::to_string);
         let cells: Vec<String> = FORMS.iter().map(cell).collect();
-        writeln!(text, "| {} | {} | {} |", OBJECTS[*object].0, level.name(), cells.join(" | ")).expect("a text");
+        writeln!(text, "| {} | {} | {} |", OBJECTS[*object].0, level.name(), cells.join(" | "))
+            .expect("writing to a String cannot fail");
     }
     text
 }
 
-const HEAD: &str = "# Forms, objects and levels
-
-How many histories `tests/forms.rs` judges in each form, of each object, at each level that it has: one that is as it should be
-and one that is not. `-`: a field of a table holds no list. The test writes this page; `QUORATE_CHECKER_PAGE=write` writes it anew.
-
-Beside these, `tests/cases` holds what people's files look like, and `tests/levels.rs` draws 2,000 histories for each object and
-level, whatever the form ([LEVELS.md](LEVELS.md)).
-
-";
+const HEAD: &str = "# Formats, data types and levels\n\nThe number of histories that `tests/forms.rs` checks per format, data type \
+     and level: one valid and one invalid. `-` means that\nthe format cannot express the history, because a CSV \
+     field cannot hold a list. The test generates this page; set\n`QUORATE_CHECKER_PAGE=write` to regenerate \
+     it.\n\nIn addition, `tests/cases` has real-world sample files, and `tests/levels.rs` generates 2,000 histories \
+     per data type and\nlevel, independent of format ([LEVELS.md](LEVELS.md)).\n\n";
 
 #[test]
 fn every_object_is_judged_alike_in_every_form_at_every_level() {
@@ -216,7 +214,7 @@ fn every_object_is_judged_alike_in_every_form_at_every_level() {
                 let found = verdicts(&recorded);
                 let first = first.get_or_insert_with(|| found.clone());
                 if found != *first || found.0 != expected {
-                    wrong.push(format!("{name}, {form}: {found:?}, not {expected:?} and {first:?}\n{text}"));
+                    wrong.push(format!("{name}, {form}: got {found:?}, expected {expected:?} and {first:?}\n{text}"));
                 }
                 for level in found.1.keys() {
                     *counts.entry((number, *level)).or_default().entry(form).or_default() += 1;
@@ -227,7 +225,7 @@ fn every_object_is_judged_alike_in_every_form_at_every_level() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("FORMS.md");
     if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|asked| asked == "write") {
-        std::fs::write(&file, page(&counts)).expect("the page can be written");
+        std::fs::write(&file, page(&counts)).expect("FORMS.md should be writable");
     }
-    assert_eq!(std::fs::read_to_string(&file).expect("the page"), page(&counts));
+    assert_eq!(std::fs::read_to_string(&file).expect("FORMS.md should be readable"), page(&counts));
 }

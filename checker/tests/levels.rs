@@ -1,7 +1,8 @@
-//! Every level of every object against its plain definition, and every order against the verifier.
+//! Tests every level of every data type against a brute-force implementation of its definition, and verifies all
+//! evidence.
 //!
-//! `QUORATE_CHECKER_HISTORIES` sets how many histories are drawn of each object (default 2,000): each is judged at every
-//! level that its object has, so as many are drawn for each cell of the table.
+//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated per data type (default 2,000). Each is checked at
+//! every level defined for its type, so every cell of the level table gets that many.
 
 mod common;
 
@@ -31,11 +32,11 @@ fn model(object: Object) -> ModelKind {
         Object::Mutex => ModelKind::Mutex,
         Object::FencedLock => ModelKind::FencedLock,
         Object::Registers => ModelKind::MultiRegister,
-        Object::Named => unreachable!("no object"),
+        Object::Named => unreachable!("not a data type"),
     }
 }
 
-/// What the definitions say of each level; none where they leave it open.
+/// Returns whether each level holds by its definition, or `None` where the definition does not decide.
 fn expected(objects: &[Object], history: &History) -> BTreeMap<Level, Option<bool>> {
     let all = calls(history);
     let linearizable = is_linearizable(objects, &all);
@@ -91,7 +92,7 @@ fn worst(one: Option<bool>, other: Option<bool>) -> Option<bool> {
     if one == Some(false) || other == Some(false) { Some(false) } else { one.zip(other).map(|_| true) }
 }
 
-/// The tally of one object: for each level how many hold, do not, and are not known.
+/// Checks generated histories, and returns the counts of ok, violation and unknown verdicts per level.
 fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u64; 3]> {
     let mut tally: BTreeMap<Level, [u64; 3]> = BTreeMap::new();
     for seed in seeds {
@@ -100,14 +101,14 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
         let asked =
             if objects.iter().all(|object| *object == objects[0]) { model(objects[0]) } else { ModelKind::Auto };
         let options = Options { model: asked, certificates: true, ..Options::deterministic(1_000_000) };
-        // Two objects are told apart by their calls, so each key needs one.
+        // The data type is inferred from a key's operations, so each key needs at least one update.
         let is_told = |key: u32| history.operations().iter().any(|call| call.key.0 == key && call.kind != Kind::Read);
         if asked == ModelKind::Auto && !(0..objects.len() as u32).all(is_told) {
             continue;
         }
         let show = |what: &str| {
             let mut text = Vec::new();
-            write_jsonl(&history, &mut text).expect("memory takes everything");
+            write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
             format!("{what}: {objects:?} seed {seed}\n{}", String::from_utf8_lossy(&text))
         };
         let told: Vec<Object> = told_apart(&history, objects);
@@ -119,12 +120,17 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
         let all = ladder(&history, &report, &options);
         let verified = verify(&history, &all, &options);
         let verified = verified.unwrap_or_else(|(level, refusal)| panic!("{}", show(&format!("{level:?} {refusal}"))));
-        // Every level below linearizable that does not hold is shown by calls that say so; which writes a text shows is left open.
+        // Every witness, and every violation below linearizability, must verify. Evidence about text keys may be
+        // skipped.
         let is_shown = |found: &&LevelReport| {
             found.witness.is_some() || found.verdict == Verdict::Violation && found.level != Level::Linearizable
         };
         let shown = all.levels.iter().filter(is_shown).count();
-        assert!(verified == shown || told.contains(&Object::Text), "{}", show(&format!("{verified} of {shown}")));
+        assert!(
+            verified == shown || told.contains(&Object::Text),
+            "{}",
+            show(&format!("verified {verified} of {shown}"))
+        );
         let holding: Vec<Level> =
             all.levels.iter().filter(|found| found.verdict == Verdict::Ok).map(|found| found.level).collect();
         if !holding.is_empty() && !touches(&history) {
@@ -135,7 +141,7 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
             let name = found.level.name();
             let right = match (wanted[&found.level], found.verdict) {
                 (Some(true), Verdict::Ok) | (Some(false), Verdict::Violation) | (None, Verdict::Unknown) => true,
-                // Where answers could show several writes a level may be known by another one.
+                // If reads are ambiguous, a stronger level may still imply this one.
                 (None, Verdict::Ok) => [Level::Sequential, Level::CausalConvergence, Level::Causal]
                     .iter()
                     .any(|stronger| *stronger < found.level && wanted[stronger] == Some(true)),
@@ -145,12 +151,16 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
             assert!(
                 right,
                 "{}",
-                show(&format!("{name} is {:?}, not {:?}: {}", found.verdict, wanted[&found.level], found.words))
+                show(&format!("{name} is {:?}, expected {:?}: {}", found.verdict, wanted[&found.level], found.words))
             );
             assert!(found.verdict != Verdict::Violation || !found.words.is_empty());
             let alone = check_level(&history, &report, &options, found.level);
-            let same = alone.levels.iter().find(|report| report.level == found.level).expect("it was asked");
-            assert_eq!(same.verdict, found.verdict, "{}", show(&format!("{name} alone")));
+            let same = alone
+                .levels
+                .iter()
+                .find(|report| report.level == found.level)
+                .expect("the requested level is reported");
+            assert_eq!(same.verdict, found.verdict, "{}", show(&format!("{name} checked on its own")));
             let slot = match found.verdict {
                 Verdict::Ok => 0,
                 Verdict::Violation => 1,
@@ -162,14 +172,14 @@ fn check(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<Level, [u6
     tally
 }
 
-/// Does a client call at the very moment at which its last call ended? Real time leaves the order of the two open, and what
-/// is linearizable keeps every level; each client's own order has them one after the other.
+/// Returns whether a client invokes an operation at the instant its previous one completes. Real time leaves those two
+/// unordered but program order does not, so a linearizable history, which passes every level, could still be refuted.
 fn touches(history: &History) -> bool {
     let calls = history.operations();
     calls.iter().any(|one| calls.iter().any(|other| one.client == other.client && one.end() == other.invoke))
 }
 
-/// A level that holds is refuted by no calls, whichever they are.
+/// Asserts that the verifier rejects a random set of operations offered as a refutation of a level that holds.
 fn refuses_what_is_forged(
     history: &History,
     level: Level,
@@ -188,7 +198,8 @@ fn refuses_what_is_forged(
     assert!(!matches!(verified, Ok(1..)), "{}", show(&format!("forged {}: {:?}", level.name(), forged.levels[0])));
 }
 
-/// What the keys are by their calls: one that nobody appends to is a register, one that nothing is removed from only grows.
+/// Returns each key's data type as its operations imply: text without appends is a register, and a set without removals
+/// is grow-only.
 fn told_apart(history: &History, objects: &[Object]) -> Vec<Object> {
     let has = |key: u32, kind| history.operations().iter().any(|call| call.key.0 == key && call.kind == kind);
     let told = |(object, key): (&Object, u32)| match object {
@@ -201,7 +212,7 @@ fn told_apart(history: &History, objects: &[Object]) -> Vec<Object> {
 
 fn agrees(object: Object) {
     let mut tally: BTreeMap<Level, [u64; 3]> = BTreeMap::new();
-    // One key and two.
+    // Test with one key and with two.
     for (keys, seeds) in [(1, 0..drawn() / 2), (2, drawn() / 2..drawn())] {
         for (level, counts) in check(&vec![object; keys], seeds) {
             tally.entry(level).or_default().iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
@@ -275,7 +286,7 @@ fn keys_that_are_different_objects_agree_with_brute_force_too() {
 fn a_level_that_is_not_defined_is_refused_with_those_that_are() {
     for object in Object::ALL {
         let history = (0..).map(|seed| draw(&mut Random(seed), &[object], 9)).find(|history| history.len() > 8);
-        let history = history.expect("some are long");
+        let history = history.expect("some generated history is long enough");
         let told = told_apart(&history, &[object])[0];
         for level in Level::ALL {
             let refused = quorate_checker::levels::defined(&history, model(object), level).err();
@@ -289,7 +300,7 @@ fn a_level_that_is_not_defined_is_refused_with_those_that_are() {
     }
 }
 
-/// The page with the table of all cells.
+/// Renders `LEVELS.md`, with the full level table.
 fn page() -> String {
     let mut text = String::from(HEAD);
     for level in Level::ALL {
@@ -302,8 +313,8 @@ fn page() -> String {
             let how = match object.how(level) {
                 None => "-",
                 Some(How::RealTime) => "real time",
-                Some(How::OneOrder) => "one order",
-                Some(How::OrderPerKey) => "an order a key",
+                Some(How::OneOrder) => "total order",
+                Some(How::OrderPerKey) => "order per key",
                 Some(How::ReadsFrom) => "reads-from",
                 Some(How::Origin) => "origin",
                 Some(How::FinalReads) => "final reads",
@@ -317,43 +328,42 @@ fn page() -> String {
     text
 }
 
-const HEAD: &str = "# Levels
+const HEAD: &str = "# Levels\n\nThe table shows which levels are defined for each data type, and how each is checked. `-` means \
+     undefined; requesting such a\nlevel is an error (exit code 2). `tests/levels.rs` generates this page from the \
+     checker's own table; set\n`QUORATE_CHECKER_PAGE=write` to regenerate it.\n\n| |";
 
-Which level is defined for which object, and how it is judged there. `-`: not defined, and whoever asks is told so (exit 2).
-This page is written by `tests/levels.rs`, from the table that the judge reads; `QUORATE_CHECKER_PAGE=write` writes it anew.
-
-| |";
-
-const TAIL: &str = "
-Every cell is held to its plain definition by `tests/levels.rs`: 2,000 drawn histories each in a run without options, half of
-them with one key, half with two; `QUORATE_CHECKER_HISTORIES` sets how many. Ties, calls of unknown outcome that began to take
-effect late or never, failed calls, values that repeat, names of clients that are used again, and final marks are among them.
-Orders that a judge found are verified, and so are the calls that show that a level does not hold: by a verifier that knows no
-judge, and refuses whatever else is put before it. What it leaves open is which writes a text shows.
-
-- *real time*: one order of each key that respects real time. What keeps it keeps every level to the right, whatever the object.
-- *one order*: of all keys together; a client's calls stand in it as they were made, and nothing else is asked. Near-linear for
-  grow-only sets whose elements were added once each, a search within the budget else.
-- *an order a key*: the same for each key by itself. Near-linear for registers, texts and grow-only sets.
-- *reads-from*: what an answer shows it read from: a register the one write, a text the write that it begins with and each append
-  behind it, a grow-only set the add of each element. What came causally before an answer (by sessions and reads-from) must be
-  in it, or be replaced by what is. Of a text it must also stand in no order that causality forbids. In a set nothing is replaced, so
-  to read monotonically is to read more. Where an answer could come from several writes, these levels are unknown, unless a
-  stronger one holds or a weaker one does not.
-- *origin*: nothing was seen that nobody can have produced. That is a violation at every level.
-- *final reads*: and what the last reads of a key show is all that must be there, and nothing that must not. They are those that the
-  record marks (`:final?`), else each client's last that began after all acknowledged writes of the key had ended. Without any the
-  level is unknown. A final read asks for real time, so only a linearizable history is sure to keep this level: one that is
-  sequential need not.
-- *total queue*: what was acknowledged to have gone in before the last drain began came out, and nothing else did. Without a drain
-  that ended, what is left inside is unknown.
-";
+const TAIL: &str = "\n`tests/levels.rs` tests every cell against its definition on 2,000 generated histories, half with one key \
+     and half with two;\n`QUORATE_CHECKER_HISTORIES` changes the number. The histories include equal times, unknown \
+     outcomes that take effect late or\nnever, failed operations, repeated values, reused client names and reads \
+     marked as final. An independent verifier checks every\nwitness order and every refutation, and rejects forged \
+     ones. It does not verify which writes a text read observed.\n\n- *real time*: a total order of each key that \
+     respects real time. It implies every level to its right, for any data type.\n- *total order*: one order across \
+     all keys that respects each client's program order, and nothing else. Near-linear for\n  \
+     grow-only sets whose elements are added once; otherwise a budgeted search.\n- *order per key*: the same for \
+     each key separately. Near-linear for registers, texts and grow-only sets.\n- *reads-from*: a register read \
+     observes one write, a text read the write it starts with and every later append, and a read of\n  \
+     a grow-only set the add of each element. Every write that causally precedes a read (through sessions and \
+     reads-from) must be\n  \
+     in its result, or be overwritten by a write that is. The appends in a text must also respect causal order. A \
+     set has no\n  \
+     overwrites, so monotonic reads return supersets. If a result could come from more than one write, these levels \
+     are unknown,\n  \
+     unless a stronger level holds or a weaker one is violated.\n- *origin*: no read returns a value that no \
+     operation could have produced. Such a value violates every level.\n- *final reads*: in addition, the final \
+     reads of a key contain everything that must be present and nothing that must be absent.\n  \
+     Final reads are those marked in the history (`:final?`), or else each client's last read that began after all \
+     acknowledged\n  \
+     writes of the key completed. If there are none, the level is unknown. Final reads rely on real time, so a \
+     linearizable history\n  \
+     always passes, but a sequentially consistent one may not.\n- *total queue*: every enqueue acknowledged before \
+     the last drain began was delivered, and nothing else was. Without a completed\n  \
+     drain, the remaining contents are unknown.\n";
 
 #[test]
 fn the_page_of_levels_is_the_table() {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("LEVELS.md");
     if std::env::var("QUORATE_CHECKER_PAGE").is_ok_and(|asked| asked == "write") {
-        std::fs::write(&file, page()).expect("the page can be written");
+        std::fs::write(&file, page()).expect("LEVELS.md should be writable");
     }
-    assert_eq!(std::fs::read_to_string(&file).expect("the page"), page());
+    assert_eq!(std::fs::read_to_string(&file).expect("LEVELS.md should be readable"), page());
 }

@@ -1,4 +1,4 @@
-//! What a history may take while it is read, and what is said when it does not suffice.
+//! Tests of the memory budget while reading a history, and of the report when it is exceeded.
 
 use std::path::PathBuf;
 
@@ -7,26 +7,26 @@ use quorate_checker::{
     read_jsonl, run, write_jepsen_edn,
 };
 
-/// A folder of our own, gone at the end.
+/// A temporary directory that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
     fn new(name: &str) -> Self {
         let folder = std::env::temp_dir().join(format!("quorate-checker-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a temporary folder");
+        std::fs::create_dir_all(&folder).expect("the temporary directory should be created");
         Folder(folder)
     }
 
     fn source(&self, name: &str, text: impl AsRef<[u8]>) -> Source {
         let path = self.0.join(name);
-        std::fs::write(&path, text).expect("a file");
+        std::fs::write(&path, text).expect("the source should be a writable file");
         Source::File(path)
     }
 }
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        std::fs::remove_dir_all(&self.0).expect("our own folder");
+        std::fs::remove_dir_all(&self.0).expect("the temporary directory should be removable");
     }
 }
 
@@ -43,7 +43,7 @@ fn is_out_of_memory(report: &RunReport) -> bool {
     matches!(report.files[0].outcome, Err(RunError::Read(ReadError::Memory { .. })))
 }
 
-/// Puts of one client, one after another.
+/// Returns `count` sequential puts by one client, as JSON lines.
 fn puts(count: usize, key: impl Fn(usize) -> String, value: impl Fn(usize) -> String) -> String {
     let line = |n| {
         let (key, value) = (key(n), value(n));
@@ -60,10 +60,10 @@ fn puts(count: usize, key: impl Fn(usize) -> String, value: impl Fn(usize) -> St
 fn every_form_that_does_not_fit_is_unknown_and_one_that_fits_is_judged() {
     let folder = Folder::new("forms");
     let lines = puts(2_000, |_| "k".into(), |n| format!("v{n}"));
-    let mut history = read_jsonl(lines.as_bytes()).expect("well-formed");
+    let mut history = read_jsonl(lines.as_bytes()).expect("the history is well-formed");
     history.set_clock(Clock::Ns);
     let mut edn = Vec::new();
-    write_jepsen_edn(&history, &mut edn).expect("memory takes everything");
+    write_jepsen_edn(&history, &mut edn).expect("writing to a Vec cannot fail");
     let row = |n: usize| format!("a,put,{n},{},{}\n", n * 2, n * 2 + 1);
     let csv: String = std::iter::once("client,op,value,inv,ret\n".into()).chain((0..2_000).map(row)).collect();
     let event = |n: usize| format!("jepsen.util - 0 :invoke :write {n}\njepsen.util - 0 :ok :write {n}\n");
@@ -73,7 +73,7 @@ fn every_form_that_does_not_fit_is_unknown_and_one_that_fits_is_judged() {
         folder.source("edn", edn),
         folder.source("csv", csv),
         folder.source("log", log),
-        // Few operations, but large values, deep ones, many names: each is counted.
+        // Few operations, but large values, many names or long lists: each must be counted.
         folder.source("values", puts(20, |_| "k".into(), |n| format!("{n:08192}"))),
         folder.source("names", puts(1_000, |n| format!("{n:0120}"), |_| "v".into())),
         folder.source(
@@ -102,14 +102,14 @@ fn a_line_that_did_not_fit_is_named() {
     let Err(RunError::Read(ReadError::Memory { line, bytes_max })) = &report.files[0].outcome else {
         panic!("{:?}", report.files)
     };
-    // An operation takes some hundred bytes.
+    // An operation takes about a hundred bytes.
     assert!((300..900).contains(line) && *bytes_max == 60_000, "{line}");
 }
 
 #[test]
 fn what_reading_took_is_missing_for_judging() {
     let folder = Folder::new("judging");
-    // Two open writes of one value: a search. Its first states need some hundred bytes.
+    // Two concurrent writes of one value force a search. Its first states need a few hundred bytes.
     let mut lines = puts(200, |_| "k".into(), |_| "v".into());
     lines.push_str("{\"p\":\"b\",\"f\":\"put\",\"k\":\"k\",\"v\":\"v\",\"inv\":0,\"ret\":500}\n");
     lines.push_str("{\"p\":\"c\",\"f\":\"append\",\"k\":\"k\",\"v\":\"w\",\"inv\":0,\"ret\":500}\n");
@@ -119,13 +119,19 @@ fn what_reading_took_is_missing_for_judging() {
         (0..1_000_000).step_by(1_000).find(|bytes| wanted(*bytes)).expect("a megabyte is enough for 200 lines")
     };
     let to_read = least(&|bytes| !is_out_of_memory(&judged(&source, bytes)));
-    let Source::File(path) = &source else { unreachable!("a file") };
-    let history = read_jsonl(std::fs::File::open(path).expect("it is there")).expect("well-formed");
+    let Source::File(path) = &source else { unreachable!("the source should be a writable file") };
+    let history =
+        read_jsonl(std::fs::File::open(path).expect("the file was just written")).expect("the history is well-formed");
     let to_judge = least(&|bytes| check_history(&history, &within(bytes).options).verdict == Verdict::Ok);
     assert!(to_judge > 2_000, "{to_judge}");
     let report = judged(&source, to_read + to_judge - 2_000);
-    let found = report.files[0].outcome.as_ref().expect("it was read");
-    assert_eq!(found.verdict, Verdict::Unknown, "{} and {to_read} to read, {to_judge} to judge", found.text);
+    let found = report.files[0].outcome.as_ref().expect("the budget is enough to read the file");
+    assert_eq!(
+        found.verdict,
+        Verdict::Unknown,
+        "{}; reading needs {to_read} bytes and checking needs {to_judge}",
+        found.text
+    );
     assert!(found.text.contains("memory"), "{}", found.text);
     assert_eq!(judged(&source, to_read + to_judge).exit_code(), 0);
 }
@@ -138,7 +144,7 @@ fn texts_that_are_read_whole_and_what_they_are_parsed_into_are_counted() {
     let log = folder.source("log", log);
     assert!(is_out_of_memory(&judged(&log, 400_000)));
     assert_eq!(judged(&log, 600_000).exit_code(), 0);
-    // 130 kB of text, but an event of many parts for each line.
+    // Only 130 kB of text, but each line parses into an event with many parts.
     let form = |process: usize| format!("{{:process {process} :type :invoke :f :write :value [1 [2 [3 4]]]}}\n");
     let forms: String = (0..2_000).map(form).collect();
     for (name, text) in [("forms", forms.clone()), ("whole", format!("{{:history [{forms}]}}"))] {
@@ -157,7 +163,11 @@ fn files_side_by_side_share_the_memory() {
     assert_eq!(judged(&one, enough_for_one).exit_code(), 0);
     let mut options = within(enough_for_one);
     options.options.parallel = false;
-    assert_eq!(run(&[one.clone(), other.clone()], &options, &|_| {}).exit_code(), 0, "one after the other");
+    assert_eq!(
+        run(&[one.clone(), other.clone()], &options, &|_| {}).exit_code(),
+        0,
+        "sequential runs each get the full budget"
+    );
     if std::thread::available_parallelism().is_ok_and(|threads| threads.get() > 1) {
         assert_eq!(run(&[one, other], &within(enough_for_one), &|_| {}).exit_code(), 3);
     }
@@ -168,7 +178,7 @@ fn a_dump_that_does_not_fit_is_no_dump() {
     let folder = Folder::new("dump");
     let source = folder.source("jsonl", puts(10, |_| "k".into(), |n| format!("v{n}")));
     let Source::File(dump) = folder.source("dump", "{\"n\":\"n1\",\"k\":\"k\",\"v\":\"v9\"}\n".repeat(3_000)) else {
-        unreachable!("a file")
+        unreachable!("the source should be a writable file")
     };
     let exit = |bytes| {
         let options = RunOptions { dump: Some(dump.clone()), ..within(bytes) };

@@ -1,4 +1,4 @@
-//! Texts with append, sets, counters and queues against a judge that tries every order on a plain object.
+//! Tests the text, set, counter and queue models against a brute-force oracle.
 
 mod common;
 
@@ -9,7 +9,7 @@ use quorate_checker::{
     verify, write_jsonl,
 };
 
-/// How many histories are drawn of each model.
+/// Returns the number of histories to generate per model.
 fn drawn() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
 }
@@ -24,7 +24,7 @@ fn a_write_that_leaves_a_text_as_it_was_hides_what_was_appended_before() {
     };
     push("a", Kind::Append, "1.", 1, 1);
     push("b", Kind::Append, "2.", 2, 3);
-    // Nobody ever sees this one: it came before the write of what was there anyway.
+    // This append is never observed: it precedes the write that restores the earlier text.
     push("c", Kind::Append, "3.", 2, 4);
     push("a", Kind::Write, "1.", 2, 4);
     push("d", Kind::Read, "1.2.", 6, 8);
@@ -40,7 +40,7 @@ fn a_write_that_leaves_a_text_as_it_was_hides_what_was_appended_before() {
             }
         }
         let report = check_history(&changed, &options);
-        assert_eq!(report.verdict, Verdict::Ok, "the write is unknown: {unknown}");
+        assert_eq!(report.verdict, Verdict::Ok, "the write's outcome is unknown: {unknown}");
         assert_eq!(verify(&changed, &report.keys[0], &options), Ok(true));
     }
 }
@@ -57,7 +57,7 @@ fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_oth
             let mut report = check_history(&history, &options);
             let show = || {
                 let mut text = Vec::new();
-                write_jsonl(&history, &mut text).expect("memory takes everything");
+                write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
                 format!("{model:?} seed {seed} {:?}\n{}", report.keys.first(), String::from_utf8_lossy(&text))
             };
             assert_eq!(report.verdict, if expected { Verdict::Ok } else { Verdict::Violation }, "{}", show());
@@ -69,19 +69,24 @@ fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_oth
                 let mut part = report.keys[0].clone();
                 (part.verdict, part.witness) = (Verdict::Violation, None);
                 part.violation = Some(Violation { key, anomaly, operations, about: Vec::new(), words });
-                let refusal = verify(&history, &part, &options).expect_err("no part of it proves anything");
+                let refusal = verify(&history, &part, &options)
+                    .expect_err("no subset of a linearizable history is a counterexample");
                 orderable += usize::from(refusal == Refusal::Orderable);
             } else {
                 violations += 1;
-                let before = key.violation.clone().expect("a violation").operations.len();
+                let before = key.violation.clone().expect("the report has a violation").operations.len();
                 minimize(&history, &mut report.keys[0], &options);
-                let after = report.keys[0].violation.clone().expect("a violation").operations.len();
+                let after = report.keys[0].violation.clone().expect("the report has a violation").operations.len();
                 assert!(after <= before);
-                assert_eq!(verify(&history, &report.keys[0], &options), Ok(true), "minimised");
+                assert_eq!(
+                    verify(&history, &report.keys[0], &options),
+                    Ok(true),
+                    "the minimized counterexample must verify"
+                );
             }
         }
         assert!(violations > 100, "{model:?}: {violations} violations");
-        assert!(orderable > 100, "{model:?}: {orderable} parts were closed");
+        assert!(orderable > 100, "{model:?}: only {orderable} subsets contained all the writes they depend on");
     }
 }
 
@@ -89,24 +94,20 @@ fn every_model_agrees_with_brute_force_and_every_certificate_verifies_and_no_oth
 fn the_calls_on_a_key_tell_what_it_is() {
     let (int, list) = (Value::Int(1), Value::List(vec![Value::Int(1)].into()));
     let table = [
-        ("read and written", vec![(Kind::Write, int.clone()), (Kind::Read, int.clone())], ModelKind::Register),
-        ("lists read and written", vec![(Kind::Write, list.clone()), (Kind::Read, list.clone())], ModelKind::Register),
-        ("appended to", vec![(Kind::Write, int.clone()), (Kind::Append, int.clone())], ModelKind::Kv),
-        ("added to, numbers read", vec![(Kind::Add, int.clone()), (Kind::Read, int.clone())], ModelKind::Counter),
-        ("added to, never read", vec![(Kind::Add, int.clone())], ModelKind::Counter),
-        ("added to, lists read", vec![(Kind::Add, int.clone()), (Kind::Read, list.clone())], ModelKind::Set),
-        ("a list added", vec![(Kind::Add, list)], ModelKind::Set),
-        ("only read, as lists", vec![(Kind::Read, Value::List(Vec::new().into()))], ModelKind::Set),
-        ("taken from", vec![(Kind::Remove, int.clone())], ModelKind::Set),
-        ("put into", vec![(Kind::Enqueue, int.clone())], ModelKind::Queue),
-        ("taken out of", vec![(Kind::Dequeue, int.clone())], ModelKind::Queue),
-        ("drained", vec![(Kind::Enqueue, int.clone()), (Kind::Drain, Value::Absent)], ModelKind::TotalQueue),
-        (
-            "taken and given back",
-            vec![(Kind::Acquire, Value::Absent), (Kind::Release, Value::Absent)],
-            ModelKind::Mutex,
-        ),
-        ("taken with a token", vec![(Kind::Acquire, int)], ModelKind::FencedLock),
+        ("read and write", vec![(Kind::Write, int.clone()), (Kind::Read, int.clone())], ModelKind::Register),
+        ("read and write of lists", vec![(Kind::Write, list.clone()), (Kind::Read, list.clone())], ModelKind::Register),
+        ("append", vec![(Kind::Write, int.clone()), (Kind::Append, int.clone())], ModelKind::Kv),
+        ("add, with numbers read", vec![(Kind::Add, int.clone()), (Kind::Read, int.clone())], ModelKind::Counter),
+        ("add, without reads", vec![(Kind::Add, int.clone())], ModelKind::Counter),
+        ("add, with lists read", vec![(Kind::Add, int.clone()), (Kind::Read, list.clone())], ModelKind::Set),
+        ("add of a list", vec![(Kind::Add, list)], ModelKind::Set),
+        ("only reads of lists", vec![(Kind::Read, Value::List(Vec::new().into()))], ModelKind::Set),
+        ("remove", vec![(Kind::Remove, int.clone())], ModelKind::Set),
+        ("enqueue", vec![(Kind::Enqueue, int.clone())], ModelKind::Queue),
+        ("dequeue", vec![(Kind::Dequeue, int.clone())], ModelKind::Queue),
+        ("drain", vec![(Kind::Enqueue, int.clone()), (Kind::Drain, Value::Absent)], ModelKind::TotalQueue),
+        ("acquire and release", vec![(Kind::Acquire, Value::Absent), (Kind::Release, Value::Absent)], ModelKind::Mutex),
+        ("acquire with a token", vec![(Kind::Acquire, int)], ModelKind::FencedLock),
     ];
     for (what, calls, model) in table {
         let mut history = History::new();

@@ -1,4 +1,4 @@
-//! Several registers as one object, against a judge that tries every order.
+//! Tests the multi-register model against a brute-force oracle.
 
 mod common;
 
@@ -11,7 +11,7 @@ fn drawn() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(5_000)
 }
 
-/// Register, value, and whether it is written.
+/// A micro-operation: the register, the value, and whether it is a write.
 type Step = (i64, Option<i64>, bool);
 
 struct Call {
@@ -20,7 +20,8 @@ struct Call {
     outcome: Outcome,
 }
 
-/// Calls of three clients on two registers with three values. Answers are drawn: about half of all histories have an order.
+/// Generates transactions of three clients on two registers with three values. Results are random, so about half of the
+/// histories are linearizable.
 fn draw(random: &mut Random) -> Vec<Call> {
     let mut free = [0; 3];
     let count = 2 + random.below(4);
@@ -49,7 +50,7 @@ fn history(calls: &[Call]) -> History {
     let mut history = History::new();
     let key = history.key("");
     for (at, call) in calls.iter().enumerate() {
-        // Who the client is does not matter here: times tell all.
+        // The client does not matter here: only the times constrain the order.
         let client = history.client(&format!("c{at}"));
         let step = |(register, value, writes): &Step| {
             let name = Value::text(if *writes { "w" } else { "r" });
@@ -67,7 +68,7 @@ fn history(calls: &[Call]) -> History {
     history
 }
 
-/// Is there an order of those that are left?
+/// Returns whether the transactions not in `done` can be linearized from the state `registers`.
 fn has_order(calls: &[Call], done: u32, held: [Option<i64>; 2]) -> bool {
     let left = || (0..calls.len()).filter(|at| done & 1 << at == 0 && calls[*at].outcome != Outcome::Fail);
     if left().all(|at| calls[at].outcome == Outcome::Unknown) {
@@ -97,7 +98,7 @@ fn verdicts_are_those_of_trying_every_order_and_certificates_verify() {
         let history = history(&calls);
         let show = || {
             let mut text = Vec::new();
-            write_jsonl(&history, &mut text).expect("memory takes everything");
+            write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
             format!("seed {seed}\n{}", String::from_utf8_lossy(&text))
         };
         let report = check_history(&history, &options);

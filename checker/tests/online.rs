@@ -1,4 +1,5 @@
-//! The online judge: the same verdicts, at the first illegal return, in the memory of what is open.
+//! Tests of the online checker: it gives the same verdicts, stops at the first illegal return, and needs memory only
+//! for open operations.
 
 mod common;
 
@@ -8,19 +9,19 @@ use quorate_checker::{
     write_jsonl,
 };
 
-/// Invocations and returns in the order of time, invocations first where times are equal.
+/// Returns invocations and returns in time order, with invocations first at equal times.
 fn events(history: &History) -> Vec<(Time, bool, u64)> {
     let mut events = Vec::new();
     for (id, operation) in history.operations().iter().enumerate() {
         events.push((operation.invoke, false, id as u64));
-        // A client learns of an unknown outcome at some moment; it may as well be the last.
+        // An unknown outcome is reported at some time, which may as well be the end.
         events.push((operation.ret, true, id as u64));
     }
     events.sort();
     events
 }
 
-/// The history as it was known right after (or, with `without`, right before) a return.
+/// Returns the history as known just after the return `last`, or just before it if `exclusive` is set.
 fn prefix(history: &History, events: &[(Time, bool, u64)], last: usize, without: bool) -> History {
     let mut known = History::new();
     let key = known.key("k");
@@ -57,7 +58,7 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
             let operation = history.operation(*id as u32);
             if !is_return {
                 online.on_invoke(*id, operation);
-                // Sometimes a version is known before its answer, and perhaps without one.
+                // Sometimes a write's version is known before it returns, even if it never does.
                 if let (Some(version), true) = (operation.version(), operation.kind != Kind::Read && seed % 2 == 0) {
                     online.on_version(*id, operation.key, version.clone());
                 }
@@ -69,7 +70,7 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
         let judge = |history: &History, by_version| is_linearizable(history, FailedCas::Mismatch, by_version);
         let show = || {
             let mut text = Vec::new();
-            write_jsonl(&history, &mut text).expect("memory takes everything");
+            write_jsonl(&history, &mut text).expect("writing to a Vec cannot fail");
             format!(
                 "seed {seed} {shape:?} stopped at {:?}\n{}",
                 first.map(|at| events[at]),
@@ -79,20 +80,28 @@ fn the_first_illegal_return_is_reported_and_no_other_verdict_differs() {
         match (first, online.standing().verdict()) {
             (Some(at), _) => {
                 illegal += 1;
-                assert!(!judge(&prefix(&history, &events, at, false), shape.versions), "too early: {}", show());
+                assert!(
+                    !judge(&prefix(&history, &events, at, false), shape.versions),
+                    "violation reported too early: {}",
+                    show()
+                );
                 if !shape.versions && online.standing().unjudged_calls == 0 {
-                    assert!(judge(&prefix(&history, &events, at, true), false), "too late: {}", show());
+                    assert!(
+                        judge(&prefix(&history, &events, at, true), false),
+                        "violation reported too late: {}",
+                        show()
+                    );
                 }
             }
             (None, Verdict::Ok) => {
                 legal += 1;
-                assert!(judge(&history, false), "missed: {}", show());
+                assert!(judge(&history, false), "violation missed: {}", show());
             }
             (None, _) => unclear += 1,
         }
     }
-    println!("legal {legal} illegal {illegal} unclear {unclear}");
-    assert!(legal > count / 4 && illegal > count / 20, "legal {legal} illegal {illegal} unclear {unclear}");
+    println!("legal {legal}, illegal {illegal}, undecided {unclear}");
+    assert!(legal > count / 4 && illegal > count / 20, "legal {legal}, illegal {illegal}, undecided {unclear}");
 }
 
 #[test]
@@ -118,11 +127,11 @@ fn memory_follows_what_is_open_not_what_has_happened() {
                 }
             };
             online.on_invoke(step as u64, &operation);
-            online.on_return(step as u64, &operation).expect("a legal return");
+            online.on_return(step as u64, &operation).expect("the return is legal");
             most = most.max(online.standing().held);
         }
         assert_eq!(online.standing().verdict(), Verdict::Ok);
-        assert!(most < 200, "{most} things were held at once");
+        assert!(most < 200, "{most} entries were retained at once");
     }
 }
 
@@ -143,13 +152,13 @@ fn an_open_read_may_still_return_what_was_there_when_it_began() {
     let mut twin = online.clone();
     assert!(online.on_return(1_000, &read(150, 5_000)).is_ok());
     assert!(twin.on_return(1_000, &read(-1, 5_000)).is_err());
-    // Once it has returned, a read that begins later may not see the old value any more.
+    // After that read has returned, a later read must not see the old value.
     let late = Operation::new(reader, key, Kind::Read, Value::Int(150), 5_001, 5_002);
     online.on_invoke(1_001, &late);
     assert!(online.on_return(1_001, &late).is_err());
 }
 
-/// Calls of one key, fed as events: client, call, value, start and end (`NEVER`: its outcome stays unknown), version.
+/// A test driver that feeds the invocations and returns of one key to the online checker.
 struct Script {
     online: Online,
     history: History,
@@ -182,7 +191,7 @@ impl Script {
 fn what_is_held_is_blocks_and_calls_and_writes_together() {
     let mut script = Script::new();
     script.begin(Kind::Write, 1, 0);
-    // The block of the initial value, the open call, and two writes: the initial one and its own.
+    // The initial value's block, the open call, and two writes: the initial one and the call's own.
     assert_eq!(script.online.standing().held, 4);
 }
 
@@ -190,7 +199,7 @@ fn what_is_held_is_blocks_and_calls_and_writes_together() {
 fn versions_tell_two_open_writes_of_one_value_apart() {
     let story = |versions: [&str; 2], hold: bool| {
         let mut script = Script::new();
-        // While a call that began before them is open, no write is forgotten.
+        // While an earlier call is still open, neither write is forgotten.
         let _held = hold.then(|| script.begin(Kind::Read, 1, 0));
         let (one, other) = (script.begin(Kind::Write, 1, 0), script.begin(Kind::Write, 1, 0));
         assert!(script.end(one, 10, Some("v1")) && script.end(other, 12, Some("v2")));
@@ -203,10 +212,10 @@ fn versions_tell_two_open_writes_of_one_value_apart() {
         script.online.standing().verdict()
     };
     assert_eq!(story(["v2", "v2"], true), Verdict::Ok);
-    // Whichever was last, the other cannot be read again after it.
+    // Whichever write was last, the other cannot be read after it.
     assert_eq!(story(["v2", "v1"], true), Verdict::Violation);
     assert_eq!(story(["v1", "v2"], true), Verdict::Violation);
-    // Once the first is forgotten nobody knows whose version that is, but it is not the second's.
+    // Once the first write is forgotten, its version matches no known write, so the result is unknown.
     assert_eq!(story(["v2", "v2"], false), Verdict::Ok);
     assert_eq!(story(["v2", "v1"], false), Verdict::Unknown);
 }
@@ -217,7 +226,7 @@ fn an_open_write_has_the_version_that_an_observer_saw() {
     script.begin(Kind::Write, 1, 0);
     let read = script.begin(Kind::Read, 1, 2);
     assert!(script.end(read, 3, Some("v7")));
-    // A second open write of the same value: the version says which one the next answer shows.
+    // With a second open write of the same value, the version identifies which one the next read observed.
     script.begin(Kind::Write, 1, 4);
     let read = script.begin(Kind::Read, 1, 5);
     assert!(script.end(read, 6, Some("v7")));
@@ -242,7 +251,7 @@ fn versions_that_are_told_early_leave_no_doubt_about_equal_values() {
         }
         online.on_invoke(3, &miss(read));
         assert!(online.on_return(3, &miss(read)).is_ok());
-        assert_eq!(online.is_undecided(key), undecided, "told: {told}, read: {read}");
+        assert_eq!(online.is_undecided(key), undecided, "versions announced: {told}, read: {read}");
     }
 }
 
@@ -255,7 +264,7 @@ fn an_answer_that_was_taken_for_that_of_an_open_write_leaves_its_key_undecided()
     };
     for early in [false, true] {
         let mut online = Online::new(&Options::default());
-        // Two writes that are over, an open one, and a read that sees the first of them once more.
+        // Two completed writes, an open one, and a read with the first write's version.
         let calls = [(call(Kind::Write, "v1", 0, 10)), (call(Kind::Write, "v2", 20, 30))];
         for (id, call) in calls.iter().enumerate() {
             online.on_invoke(id as u64, call);
@@ -265,12 +274,12 @@ fn an_answer_that_was_taken_for_that_of_an_open_write_leaves_its_key_undecided()
         online.on_invoke(2, &read);
         online.on_invoke(3, &open);
         assert!(online.on_return(2, &read).is_ok());
-        assert!(!online.is_undecided(key), "it may be the open one's");
+        assert!(!online.is_undecided(key), "the read may have observed the open write");
         match early {
             true => online.on_version(3, key, Value::text("v3")),
             false => assert!(online.on_return(3, &open).is_ok()),
         }
-        assert!(online.is_undecided(key), "it was not");
+        assert!(online.is_undecided(key), "the open write turned out to have a different version");
     }
 }
 
@@ -292,7 +301,7 @@ fn a_read_that_says_nothing_or_asks_for_little_is_never_illegal_online() {
 
 #[test]
 fn a_crowd_of_open_calls_costs_memory_only_while_it_is_open() {
-    // Reads that hold everything, writes that hold themselves, or nothing but writes one after the other.
+    // Open reads retain all writes, and open writes retain themselves. Also test with neither and with both.
     for (reads, writes) in [(100, 0), (0, 100), (0, 0), (100, 100)] {
         let mut script = Script::new();
         let reads: Vec<_> = (0..reads).map(|_| script.begin(Kind::Read, -1, 0)).collect();
@@ -314,14 +323,15 @@ fn a_crowd_of_open_calls_costs_memory_only_while_it_is_open() {
             assert!(script.end(write, at, None));
             most = most.max(if at > 2_000 { script.online.standing().held } else { 0 });
         }
-        assert!(most < 200, "{most} things were held at once");
+        assert!(most < 200, "{most} entries were retained at once");
         assert_eq!(script.online.standing().verdict(), Verdict::Ok);
     }
 }
 
 #[test]
 fn what_is_swept_away_is_only_what_nobody_can_see_any_more() {
-    // A read that begins when the limit of the old write ends may still see it, however many writes are open.
+    // A read that begins at the instant the overwrite completes may still see the old value, however many writes are
+    // open.
     let mut script = Script::new();
     let (old, crowd) = (script.begin(Kind::Write, 1, 0), (10..60).map(|at| (Kind::Write, at)));
     assert!(script.end(old, 5, None));
@@ -334,7 +344,7 @@ fn what_is_swept_away_is_only_what_nobody_can_see_any_more() {
     assert!(script.end(behind, 12, None));
     assert!(!script.end(late, 12, None));
 
-    // A write that was seen and overwritten long ago may still return, and still may not fail.
+    // A write that was observed and overwritten long ago may still return, but must not fail.
     for fails in [false, true] {
         let mut script = Script::new();
         let (slow, slower) = (script.begin(Kind::Write, 1, 0), script.begin(Kind::Write, 2, 0));
@@ -346,12 +356,12 @@ fn what_is_swept_away_is_only_what_nobody_can_see_any_more() {
             let write = script.begin(Kind::Write, at, at);
             assert!(script.end(write, at, None));
         }
-        // Two writes of one value are told apart by sweeping all away that is over.
+        // Two writes of one value force a sweep of all completed writes, to tell them apart.
         for (kind, at) in [(Kind::Write, 201), (Kind::Write, 203), (Kind::Read, 205)] {
             let call = script.begin(kind, 77, at);
             assert!(script.end(call, at + 1, None));
         }
-        // The slow write is over all the same: nobody may read it any more.
+        // The slow write is still superseded, so it must not be read.
         let mut twin = script.online.clone();
         let stale = Operation::new(ClientId(0), KeyId(0), Kind::Read, Value::Int(1), 250, 251);
         twin.on_invoke(1_000, &stale);
@@ -371,7 +381,7 @@ fn swaps_that_only_stand_on_each_other_are_all_named_online() {
     let swap = |from, to| Operation::cas(ClientId(0), KeyId(0), Value::Int(from), Value::Int(to), 0, 9);
     online.on_invoke(7, &swap(1, 2));
     online.on_invoke(8, &swap(2, 1));
-    let illegal = online.on_return(7, &swap(1, 2)).expect_err("a cycle");
+    let illegal = online.on_return(7, &swap(1, 2)).expect_err("the swaps form a cycle");
     assert_eq!((illegal.anomaly, illegal.call, illegal.others), (Anomaly::SwapCycle, 7, vec![7, 8]));
 }
 
@@ -392,9 +402,9 @@ fn an_undecided_key_holds_nothing_and_still_wants_its_calls_in_the_order_of_time
 fn a_version_leaves_a_doubt_only_where_two_writes_could_have_it() {
     let (client, key) = (ClientId(0), KeyId(0));
     let call = |kind, value: Value| Operation::new(client, key, kind, value, 10, 90);
-    // Whose version is told, of two writes of one value, and when; and then a read with some version.
+    // Each case lists the versions announced for two writes of one value, and the version that a read then returns.
     for (told, read, undecided) in [
-        // What no other has is that of the only write whose version is not known.
+        // An unrecognized version belongs to the only write whose version is unknown.
         (vec![(1, "v1")], "v9", false),
         (vec![(2, "v2")], "v9", false),
         (vec![(1, "v1")], "v1", false),
@@ -404,7 +414,7 @@ fn a_version_leaves_a_doubt_only_where_two_writes_could_have_it() {
         let mut online = Online::new(&Options::default());
         let (first, second) = (call(Kind::Write, Value::Int(1)), call(Kind::Write, Value::Int(1)));
         online.on_invoke(1, &first);
-        // The first will never be answered, and its version may come after that.
+        // The first write's outcome is unknown, and its version may be announced afterwards.
         let mut unknown = first.unknown();
         unknown.ret = 10;
         assert!(online.on_return(1, &unknown).is_ok());
@@ -418,9 +428,10 @@ fn a_version_leaves_a_doubt_only_where_two_writes_could_have_it() {
         let seen = call(Kind::Read, Value::Int(1)).with_version(Value::text(read));
         online.on_invoke(3, &seen);
         assert!(online.on_return(3, &seen).is_ok());
-        assert_eq!(online.is_undecided(key), undecided, "told: {told:?}, read: {read}");
+        assert_eq!(online.is_undecided(key), undecided, "versions announced: {told:?}, read: {read}");
     }
-    // A miss under some floor does not name the version of the initial value: the next may be under another.
+    // A miss that carries a version floor does not fix the initial value's version: the next miss may carry another
+    // floor.
     let mut online = Online::new(&Options::default());
     for (id, version) in [(1, "v3"), (2, "v5")] {
         let mut miss = call(Kind::Read, Value::Absent).with_version(Value::text(version));

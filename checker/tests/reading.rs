@@ -1,4 +1,4 @@
-//! Every format with a known verdict, and bad input named by line.
+//! Parser tests: every format gives its known verdict, and bad input is reported with its line.
 
 use quorate_checker::levels::eventual::{Conflicts, Dump, check_end};
 use quorate_checker::{
@@ -43,8 +43,8 @@ fn our_own_form_is_read_whole_and_as_events() {
     assert_eq!(verdict(events, Format::Jsonl), Verdict::Violation);
     let history = recorded(events).history;
     assert_eq!((history.len(), history.keys().len()), (4, 2));
-    assert_eq!(history.operation(3).outcome, Outcome::Unknown, "never ended");
-    let stream = check_stream(events.as_bytes(), &Options::default()).expect("events in order");
+    assert_eq!(history.operation(3).outcome, Outcome::Unknown, "an operation that never completes is unknown");
+    let stream = check_stream(events.as_bytes(), &Options::default()).expect("the events are in order");
     assert_eq!((stream.verdict, stream.illegal[0].call, stream.operations), (Verdict::Violation, 5, 4));
 }
 
@@ -58,10 +58,10 @@ fn what_is_written_is_read_back_the_same() {
 {"p":"e","f":"put","k":"s","v":{"b64":"/wA="},"inv":3,"ret":9,"r":"ok"}
 {"p":"e","f":"put","k":"s","v":true,"inv":30,"ret":90,"r":"ok"}
 "#;
-    let first = read_jsonl(text.as_bytes()).expect("well-formed");
+    let first = read_jsonl(text.as_bytes()).expect("the input is well-formed");
     let mut written = Vec::new();
-    write_jsonl(&first, &mut written).expect("memory takes everything");
-    let second = read_jsonl(written.as_slice()).expect("what was written");
+    write_jsonl(&first, &mut written).expect("writing to a Vec cannot fail");
+    let second = read_jsonl(written.as_slice()).expect("the written history should parse");
     let without_lines = |history: &quorate_checker::History| {
         let mut operations = history.operations().to_vec();
         operations.iter_mut().for_each(|operation| operation.line = 0);
@@ -85,7 +85,7 @@ fn jepsen_edn_is_read_with_and_without_independent_keys() {
 {:process 0, :type :invoke, :f :read, :value nil, :time 10}
 {:process 0, :type :ok, :f :read, :value 4, :time 11}
 ";
-    // A failed swap never happened here, and a nil read says nothing.
+    // In this format a failed swap had no effect, and a nil read carries no information.
     assert_eq!(verdict(plain, Format::JepsenEdn), Verdict::Ok);
     let mismatch = Options { failed_cas: FailedCas::Mismatch, ..Options::default() };
     assert_eq!(check_history(&recorded(plain).history, &mismatch).verdict, Verdict::Violation);
@@ -120,7 +120,7 @@ INFO  jepsen.util - 3\t:ok\t:read\t3
 ";
     assert_eq!(verdict(log, Format::JepsenLog), Verdict::Ok);
     assert_eq!(verdict(&log.replace(":read\t3", ":read\t4"), Format::JepsenLog), Verdict::Violation);
-    // A nil read says that nothing was there.
+    // In this format a nil read means that the key was absent.
     let late = format!("{log}INFO  jepsen.util - 3\t:invoke\t:read\tnil\nINFO  jepsen.util - 3\t:ok\t:read\tnil\n");
     assert_eq!(verdict(&late, Format::JepsenLog), Verdict::Violation);
 }
@@ -149,7 +149,7 @@ fn csv_is_read_by_its_first_row_or_by_named_columns() {
     let named = format!("client,op,key,value,start,end,result\n{rows}");
     assert_eq!(verdict(&named, Format::Csv), Verdict::Violation);
     let columns = "client,op,key,value,invoke,return,result";
-    let by_flag = read(rows.as_bytes(), None, Some(columns)).expect("columns are named");
+    let by_flag = read(rows.as_bytes(), None, Some(columns)).expect("the columns are given explicitly");
     assert_eq!((by_flag.format, by_flag.history.len()), (Format::Csv, 4));
     assert_eq!(by_flag.history.operation(0).value, Value::text("say \"hi\""));
     assert_eq!(by_flag.history.operation(2).outcome, Outcome::Unknown);
@@ -165,27 +165,32 @@ fn bad_input_names_its_line_and_reason() {
             "{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0,\"ret\":1,\"r\":\"ok\"}\n{\"p\":1.5}",
             None,
             2,
-            "text or a number",
+            "string or a number",
         ),
-        ("{\"p\":\"a\",\"f\":\"jump\",\"inv\":0,\"ret\":1}", None, 1, "unknown \"f\": jump"),
+        ("{\"p\":\"a\",\"f\":\"jump\",\"inv\":0,\"ret\":1}", None, 1, "unknown \"f\" (operation type): jump"),
         ("{\"p\":\"a\",\"f\":\"get\",\"inv\":0,\"ret\":1}", None, 1, "no \"v\""),
-        ("{\"p\":\"a\",\"f\":\"put\",\"inv\":0,\"ret\":1}", None, 1, "value written is missing"),
-        ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":5,\"ret\":1}", None, 1, "returns at 1 but was invoked at 5"),
+        ("{\"p\":\"a\",\"f\":\"put\",\"inv\":0,\"ret\":1}", None, 1, "written value is missing"),
+        (
+            "{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":5,\"ret\":1}",
+            None,
+            1,
+            "returns at time 1 but was invoked at time 5",
+        ),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0.5,\"ret\":1}", None, 1, "an integer"),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0,\"ret\":99999999999999999999}", None, 1, "out of range"),
         ("{\"f\":\"get\",\"inv\":0}", None, 1, "\"p\""),
-        ("{\"p\":\"a\",\"f\":\"put\",\"inv\":0}", None, 1, "value written is missing"),
-        ("{\"quorate_history\":1,\"f\":\"get\",\"inv\":0}", None, 1, "holds an operation"),
+        ("{\"p\":\"a\",\"f\":\"put\",\"inv\":0}", None, 1, "written value is missing"),
+        ("{\"quorate_history\":1,\"f\":\"get\",\"inv\":0}", None, 1, "must not contain an operation"),
         ("{\"p\":\"a\",\"f\":\"get\",\"inv\":0}x", None, 1, "column 28"),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":\"\\ud800\",\"inv\":0,\"ret\":1}", None, 1, "surrogate"),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0,\"ret\":1,\"r\":\"maybe\"}", None, 1, "unknown \"r\""),
         ("{\"p\":\"a\",\"f\":\"get\",\"v\":1,\"inv\":0,\"ret\":1,\"level\":\"most\"}", None, 1, "unknown level"),
         ("{\"p\":\"a\",\"f\":\"cas\",\"to\":1,\"inv\":0,\"ret\":1}", None, 1, "\"from\""),
         ("{\"quorate_history\":2}", None, 1, "version 2"),
-        (&format!("{open}\n{open}"), None, 2, "already has an operation open"),
-        ("{\"p\":\"a\",\"ret\":1,\"r\":\"ok\"}", None, 1, "no operation open"),
+        (&format!("{open}\n{open}"), None, 2, "already has an open operation"),
+        ("{\"p\":\"a\",\"ret\":1,\"r\":\"ok\"}", None, 1, "has no op"),
         ("{:process 0, :type :invoke, :f :jump, :value []}", None, 1, ":jump"),
-        ("{:process 0, :type :ok, :f :read, :value 1}", None, 1, "no operation open"),
+        ("{:process 0, :type :ok, :f :read, :value 1}", None, 1, "has no op"),
         ("{:process 0, :type :invoke, :f :read}\n\n{:process 0 :type", None, 3, "missing at the end"),
         ("{:process 0, :type :invoke, :f :cas, :value 3}\n{:process 0, :type :ok, :f :cas, :value 3}", None, 1, "pair"),
         ("{:process 0, :type :invoke, :f :cas}", None, 1, "pair"),
@@ -257,10 +262,10 @@ fn a_history_exported_to_jepsen_edn_has_the_same_verdict() {
 {"p":"a","f":"get","k":"x","v":"LAST","inv":11,"ret":12,"r":"ok"}
 "#;
     for (last, expected) in [("2", Verdict::Ok), ("1", Verdict::Violation)] {
-        let history = read_jsonl(text.replace("LAST", last).as_bytes()).expect("well-formed");
+        let history = read_jsonl(text.replace("LAST", last).as_bytes()).expect("the input is well-formed");
         let mut edn = Vec::new();
-        write_jepsen_edn(&history, &mut edn).expect("memory takes everything");
-        let edn = std::str::from_utf8(&edn).expect("text");
+        write_jepsen_edn(&history, &mut edn).expect("writing to a Vec cannot fail");
+        let edn = std::str::from_utf8(&edn).expect("EDN output is UTF-8");
         assert_eq!(verdict(edn, Format::JepsenEdn), expected);
         assert!(edn.contains(":time 5000,"), "microseconds become nanoseconds: {edn}");
     }
@@ -269,12 +274,12 @@ fn a_history_exported_to_jepsen_edn_has_the_same_verdict() {
 #[test]
 fn a_run_over_several_files_reports_each_and_classifies_the_exit() {
     let folder = std::env::temp_dir().join(format!("quorate-checker-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("a temporary folder");
+    std::fs::create_dir_all(&folder).expect("the temporary directory should be created");
     let good = "{\"p\":\"a\",\"f\":\"put\",\"k\":\"x\",\"v\":1,\"inv\":0,\"ret\":1,\"r\":\"ok\"}\n";
     let bad = format!("{good}{{\"p\":\"a\",\"f\":\"get\",\"k\":\"x\",\"v\":null,\"inv\":2,\"ret\":3,\"r\":\"ok\"}}\n");
     let source = |name: &str, text: &str| {
         let path = folder.join(name);
-        std::fs::write(&path, text).expect("a file");
+        std::fs::write(&path, text).expect("the file should be writable");
         Source::File(path)
     };
     let (good, bad, broken) = (source("good", good), source("bad", &bad), source("broken", "{\"p\":"));
@@ -303,7 +308,7 @@ fn a_run_over_several_files_reports_each_and_classifies_the_exit() {
     {
         assert!(json.contains(wanted), "{wanted}: {json}");
     }
-    std::fs::remove_dir_all(&folder).expect("our own folder");
+    std::fs::remove_dir_all(&folder).expect("the temporary directory should be removable");
 }
 
 #[test]
@@ -317,9 +322,9 @@ fn the_end_of_a_run_is_judged_from_dumps() {
 "#
         .as_bytes(),
     )
-    .expect("well-formed");
+    .expect("the input is well-formed");
     let findings = |lines: &str, conflicts| {
-        let dump = Dump::read(lines.as_bytes()).expect("well-formed");
+        let dump = Dump::read(lines.as_bytes()).expect("the input is well-formed");
         let report = check_end(&history, &dump, conflicts, &Options::default());
         report.findings.into_iter().map(|finding| finding.words).collect::<Vec<String>>().join("; ")
     };
@@ -328,18 +333,18 @@ fn the_end_of_a_run_is_judged_from_dumps() {
     assert_eq!(findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"3\"}", last), "");
     let split = findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"2\"}\n{\"n\":\"n2\",\"k\":\"x\",\"v\":\"3\"}", last);
     assert!(split.contains("n1 holds 2, n2 holds 3"), "{split}");
-    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"1\"}", last).contains("again"));
-    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"9\"}", last).contains("nobody wrote"));
-    assert!(findings("{\"n\":\"n1\",\"k\":\"y\",\"v\":\"4\"}", last).contains("hold 4 again"));
+    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"1\"}", last).contains("superseded"));
+    assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"9\"}", last).contains("never written"));
+    assert!(findings("{\"n\":\"n1\",\"k\":\"y\",\"v\":\"4\"}", last).contains("superseded value 4"));
     assert!(findings("{\"n\":\"n1\",\"k\":\"z\",\"v\":\"4\"}", last).contains("no client ever wrote this key"));
-    assert!(findings("{\"n\":\"n1\",\"k\":\"q\",\"vs\":[]}", last).contains("gone"));
+    assert!(findings("{\"n\":\"n1\",\"k\":\"q\",\"vs\":[]}", last).contains("was lost"));
     let siblings = Conflicts::Siblings;
     assert_eq!(findings("{\"n\":\"n1\",\"k\":\"x\",\"vs\":[\"2\",\"3\"]}", siblings), "");
     assert!(findings("{\"n\":\"n1\",\"k\":\"x\",\"vs\":[\"2\"]}", siblings).contains("wrote x = 3"));
     assert!(Dump::read("{\"k\":1}".as_bytes()).is_err());
-    // Dumps with times say since when the replicas held what they hold at the end. The last write ended at 7.
+    // Timed dumps show when the replicas reached their final state. The last write completed at time 7.
     let after = |lines: &str| {
-        let dump = Dump::read(lines.as_bytes()).expect("well-formed");
+        let dump = Dump::read(lines.as_bytes()).expect("the input is well-formed");
         check_end(&history, &dump, last, &Options::default()).converged_after
     };
     let line = |at: i64, replica: &str, value: &str| {
@@ -348,7 +353,11 @@ fn the_end_of_a_run_is_judged_from_dumps() {
     let apart = line(10, "n1", "1") + &line(10, "n2", "2");
     let agreed = line(20, "n1", "2") + &line(20, "n2", "2") + &line(30, "n1", "2") + &line(30, "n2", "2");
     assert_eq!(after(&(apart.clone() + &agreed)), Some(13));
-    assert_eq!(after(&(line(9, "n1", "3") + &line(9, "n2", "3") + &apart + &agreed)), Some(13), "not that agreement");
+    assert_eq!(
+        after(&(line(9, "n1", "3") + &line(9, "n2", "3") + &apart + &agreed)),
+        Some(13),
+        "an earlier agreement on another value does not count"
+    );
     assert_eq!(after(&(agreed.clone() + &line(40, "n1", "2") + &line(40, "n2", "3"))), None);
     assert_eq!(after("{\"n\":\"n1\",\"k\":\"x\",\"v\":\"2\"}"), None);
 }

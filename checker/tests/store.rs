@@ -1,4 +1,5 @@
-//! `test.jepsen`, the file of a whole test: the samples were written by Jepsen's own store, each event also as EDN.
+//! Tests of reading `test.jepsen`, Jepsen's binary store file. Jepsen itself wrote the samples, along with the same
+//! events as EDN.
 
 use std::io::Read;
 
@@ -22,19 +23,19 @@ fn recorded(bytes: &[u8]) -> Result<Recorded, String> {
 
 #[test]
 fn every_value_is_what_it_is_in_the_edn_of_the_same_test() {
-    let stored = recorded(&sample("odd.jepsen.gz")).expect("a whole test");
-    let edn = recorded(&sample("odd.edn.gz")).expect("its history.edn");
+    let stored = recorded(&sample("odd.jepsen.gz")).expect("the store file should parse");
+    let edn = recorded(&sample("odd.edn.gz")).expect("the EDN history should parse");
     assert_eq!(stored.history.len(), edn.history.len());
     for (stored, edn) in stored.history.operations().iter().zip(edn.history.operations()) {
         assert_eq!(stored, edn, "line {}", edn.line);
     }
 }
 
-/// Whatever byte of it changes, the history is the same or is refused.
+/// After any single-bit flip, the history is either unchanged or rejected.
 #[test]
 fn a_damaged_byte_is_told_or_does_not_matter() {
     let whole = sample("test.jepsen");
-    let history = recorded(&whole).expect("a whole test").history;
+    let history = recorded(&whole).expect("the store file should parse").history;
     let mut told = 0;
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
@@ -47,11 +48,11 @@ fn a_damaged_byte_is_told_or_does_not_matter() {
     assert!(told > whole.len() / 3, "{told}");
 }
 
-/// Wherever a file was cut, what is left is the begin of its history, and that it was cut is told.
+/// A file truncated at any point yields a prefix of its history, and a note about the truncation.
 #[test]
 fn what_is_left_of_a_file_that_was_cut_is_read_and_told() {
     let whole = sample("test.jepsen");
-    let history = recorded(&whole).expect("a whole test").history;
+    let history = recorded(&whole).expect("the store file should parse").history;
     let mut most = 0;
     for len in (18..whole.len()).rev().step_by(3) {
         let read = recorded(&whole[..len]).unwrap_or_else(|error| panic!("{len}: {error}"));

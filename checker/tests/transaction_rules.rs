@@ -1,4 +1,4 @@
-//! One story for every rule about transactions, and for what is refused.
+//! One test for each rule of transaction checking, and for each kind of rejected input.
 
 mod common;
 #[allow(dead_code)]
@@ -16,7 +16,7 @@ use txns::{ALL_RUNS, Load, Mop, Tx, draw, history};
 
 fn judge(txs: &[Tx]) -> (History, TxnReport) {
     let history = history(txs);
-    let report = check_transactions(&history, &TxnOptions::default()).expect("well-formed");
+    let report = check_transactions(&history, &TxnOptions::default()).expect("the history is well-formed");
     assert_eq!(verify(&history, &report, &TxnOptions::default()), Ok(report.findings.len()));
     (history, report)
 }
@@ -34,37 +34,37 @@ fn an_acknowledged_append_that_a_later_read_misses_breaks_real_time_alone() {
     let (_, report) = judge(&[Tx::ok(0, 10, 20, "ax1"), Tx::ok(1, 30, 40, "rx")]);
     assert_eq!(names(&report), ["G-single-realtime"]);
     assert_eq!(strongest(&report), ["strict-read-committed", "strong-session-serializable"]);
-    // At one moment they may have overlapped: intervals are closed.
+    // Intervals are closed, so transactions that touch at one instant may have overlapped.
     let (_, report) = judge(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(1, 30, 40, "rx")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
-    // The same client, though, ran one after the other.
+    // On the same client, however, process order applies.
     let (_, report) = judge(&[Tx::ok(0, 10, 30, "ax1"), Tx::ok(0, 30, 40, "rx")]);
     assert_eq!(names(&report), ["G-single-process"]);
 }
 
 #[test]
 fn a_register_read_that_shows_anothers_value_after_a_write_counts_as_before_it() {
-    // Both last writers had read 7: the second one after a write of its own, which that read contradicts.
+    // Both of the last writers read 7. The second did so after its own write, which that read contradicts.
     let others = [Tx::ok(0, 0, 50, "wx7"), Tx::ok(1, 0, 50, "rx7 wx12")];
     let (_, report) = judge(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx7 wx9")]].concat());
     assert!(names(&report).contains(&"lost-update".to_owned()), "{:?}", names(&report));
-    // What a transaction reads of its own write says nothing about others.
+    // Reading its own write says nothing about other transactions.
     let (_, report) = judge(&[&others[..], &[Tx::ok(2, 0, 50, "wx8 rx8 wx9")]].concat());
     assert_eq!(names(&report), Vec::<String>::new());
 }
 
 #[test]
 fn an_unknown_transaction_counts_once_somebody_sees_it() {
-    // Nobody saw it: it may never have happened.
+    // It was never observed, so it may not have committed.
     let (_, report) = judge(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx ry")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
-    // Seen on one key, it happened on the other too.
+    // Observed on one key, it must have committed on the other too.
     let (_, report) = judge(&[Tx::info(0, 0, "ax1 ay1"), Tx::ok(1, 10, 20, "rx1 ry")]);
     assert_eq!(names(&report), ["G-single"]);
-    // It has no end, so nothing comes after it by time.
+    // It never completes, so nothing follows it in real time.
     let (_, report) = judge(&[Tx::info(0, 0, "ax1"), Tx::ok(1, 10, 20, "rx"), Tx::ok(1, 30, 40, "rx1")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
-    // What it read says nothing.
+    // Its reads are ignored.
     let (_, report) = judge(&[Tx::ok(0, 0, 5, "ax1"), Tx::info(1, 10, "rx ay1"), Tx::ok(2, 20, 30, "ry1")]);
     assert_eq!(strongest(&report), ["strict-serializable"]);
 }
@@ -103,8 +103,8 @@ fn a_failed_transaction_never_happened_and_whoever_sees_it_has_an_aborted_read()
     assert!(report.findings[0].words.contains("line 2 read 1 in x, but line 1, which wrote it, failed"));
 }
 
-/// So many that edges between all of them would be too many: those who read x as it was at first, those who write it, and
-/// one who does both.
+/// Uses enough transactions that auxiliary nodes replace the pairwise edges: readers of the initial x, writers of x,
+/// and one transaction that does both.
 #[test]
 fn a_crowd_of_readers_comes_before_a_crowd_of_writers_but_nobody_before_itself() {
     const CROWD: u8 = 15;
@@ -120,7 +120,7 @@ fn a_crowd_of_readers_comes_before_a_crowd_of_writers_but_nobody_before_itself()
         let (_, report) = judge(&crowd(at));
         assert_eq!(strongest(&report), ["strict-serializable"], "{at}");
         for writer in (0..=CROWD).filter(|writer| *writer != at) {
-            // Who does both saw what that writer wrote elsewhere, and not what it wrote here.
+            // The transaction that does both observes this writer on another key, but not on x.
             let mut all = crowd(at);
             all[usize::from(CROWD + writer)].mops.push(Mop::Write(1, 1));
             all[usize::from(CROWD + at)].mops.push(Mop::Get(1, 1));
@@ -133,7 +133,7 @@ fn a_crowd_of_readers_comes_before_a_crowd_of_writers_but_nobody_before_itself()
 fn the_single_append_of_a_key_orders_it_unread() {
     let (_, report) = judge(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1")]);
     assert_eq!(names(&report), ["G2-item"]);
-    // So do several: whichever comes first, the reader saw none of them.
+    // So do multiple appends: whichever is first, the reader observed none of them.
     let (_, report) = judge(&[Tx::ok(0, 0, 9, "rx ay1"), Tx::ok(1, 0, 9, "ry ax1"), Tx::ok(2, 0, 9, "ax2")]);
     assert_eq!(names(&report), ["G2-item"]);
 }
@@ -145,13 +145,13 @@ fn every_edge_tells_its_lines_and_what_they_show() {
     let words: Vec<&str> = edges.iter().map(|edge| edge.words.as_str()).collect();
     assert_eq!(words.len(), 2);
     assert!(words.contains(&"line 2 read y without 1, which line 1 appended"), "{words:?}");
-    let overwrite = "line 1 appended 1 to x and line 2 appended 2 later: the read on line 3 shows it";
+    let overwrite = "line 1 appended 1 to x and line 2 appended 2 later, as the read on line 3 shows";
     assert!(words.contains(&overwrite), "{words:?}");
 }
 
 #[test]
 fn a_shortest_cycle_is_shown() {
-    // A ring of eight reads, and within it a pair that needs no detour.
+    // A ring of seven transactions, and then two more that create a shorter cycle.
     let mut txs: Vec<Tx> = Vec::new();
     for at in 0..7u8 {
         let (own, next) = (char::from(b'x' + at), char::from(b'x' + (at + 1) % 7));
@@ -189,7 +189,7 @@ fn the_table_of_levels_is_monotone() {
     assert_eq!(Level::from_name("linearizable"), None);
 }
 
-/// Every way in which one place of a finding can be wrong.
+/// Returns copies of a finding, each corrupted in one place.
 fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
     let mut all = Vec::new();
     let mut add = |change: &dyn Fn(&mut Finding)| {
@@ -199,7 +199,7 @@ fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
     };
     add(&|other| other.anomaly.order = if other.anomaly.order == Order::Data { Order::Process } else { Order::Data });
     add(&|other| other.operations[0] = operations);
-    add(&|other| other.key = Some(Value::text("nobody's")));
+    add(&|other| other.key = Some(Value::text("unknown-key")));
     for at in 0..finding.edges.len() {
         add(&|other| drop(other.edges.remove(at)));
         add(&|other| other.edges[at].to = other.edges[at].from);
@@ -246,7 +246,7 @@ fn a_finding_that_was_tampered_with_is_refused() {
         for finding in &report.findings {
             shapes.insert(finding.anomaly.shape);
             for other in tampered(finding, history.len() as u32) {
-                // What changes nothing is no tampering; a cycle has no key of its own.
+                // Skip changes that have no effect. A cycle has no key, so changing the key is one of them.
                 let same = Finding { key: finding.key.clone(), ..other.clone() };
                 if other == *finding || !finding.edges.is_empty() && same == *finding {
                     continue;
@@ -259,7 +259,11 @@ fn a_finding_that_was_tampered_with_is_refused() {
         }
     }
     assert!(refused > 20_000, "{refused}");
-    assert_eq!(shapes.len(), FORBIDDEN.len() - 1, "all but cyclic versions, which need an option: {shapes:?}");
+    assert_eq!(
+        shapes.len(),
+        FORBIDDEN.len() - 1,
+        "expected every anomaly except cyclic versions, which needs an option: {shapes:?}"
+    );
 }
 
 #[test]
@@ -269,7 +273,7 @@ fn a_budget_that_ends_leaves_what_was_found_and_nothing_else() {
     let history = history(&draw(&mut random, load, ALL_RUNS[0]));
     let within = |budget: Budget| {
         let options = TxnOptions { budget, ..TxnOptions::default() };
-        check_transactions(&history, &options).expect("well-formed")
+        check_transactions(&history, &options).expect("the history is well-formed")
     };
     let whole = within(Budget::default());
     assert_eq!((whole.ended, whole.verdict(Level::STRICT_SERIALIZABLE)), (None, Verdict::Violation));
@@ -286,7 +290,7 @@ fn a_budget_that_ends_leaves_what_was_found_and_nothing_else() {
             );
         }
     }
-    assert!(unknowns > 0, "somewhere a part is known");
+    assert!(unknowns > 0, "some budget should give a partial result");
     let late = within(Budget { time: Some(Duration::ZERO), ..Budget::default() });
     assert_eq!((late.ended, late.verdict(Level::STRICT_SERIALIZABLE)), (Some("time"), Verdict::Unknown));
 }
@@ -301,26 +305,26 @@ fn refusal(mops: &str) -> String {
     let recorded = read(text.as_bytes(), None, None);
     let judged =
         recorded.and_then(|recorded| check_transactions(&recorded.history, &TxnOptions::default()).map(|_| ()));
-    judged.map_or_else(|error| error.to_string(), |()| "judged".to_string())
+    judged.map_or_else(|error| error.to_string(), |()| "checked".to_string())
 }
 
 #[test]
 fn what_cannot_be_judged_is_refused_with_its_line() {
-    assert_eq!(refusal("[[:append :x 2]]"), "judged");
+    assert_eq!(refusal("[[:append :x 2]]"), "checked");
     for (mops, reason) in [
         ("[[:append :x 1]]", "line 3: 1 is written to key :x twice (first on line 1)"),
         ("[[:append :x 2] [:append :x 2]]", "line 3: 2 is written to key :x twice (first on line 3)"),
-        ("[[:w :x 2]]", "line 3: key :x is appended to and written"),
-        ("[[:w :z nil]]", "line 3: absent is written to key :z, but that is what keys hold at first"),
+        ("[[:w :x 2]]", "line 3: key :x is both appended to and written"),
+        ("[[:w :z nil]]", "line 3: absent is written to key :z, but it is also the initial value"),
         ("[[:inc :x 2]]", "line 3: "),
-        ("[[:r :x 5]]", "line 3: a read of the list :x shows 5, which is no list"),
+        ("[[:r :x 5]]", "line 3: a read of list key :x returned 5, which is not a list"),
         ("[[:r]]", "line 3: "),
     ] {
         assert!(refusal(mops).starts_with(reason), "{mops}: {}", refusal(mops));
     }
 }
 
-/// One history in every form that has transactions.
+/// The same history in every format that supports transactions.
 const FORMS: [(&str, &str); 3] = [
     (
         "edn",
@@ -350,7 +354,7 @@ const FORMS: [(&str, &str); 3] = [
 fn a_run_judges_transactions_in_every_form_at_every_level() {
     for (form, text) in FORMS {
         let path = std::env::temp_dir().join(format!("quorate-txn-{}-{form}", std::process::id()));
-        std::fs::write(&path, text).expect("a file");
+        std::fs::write(&path, text).expect("the file should be writable");
         let outcome = |level: &str| {
             let asked = Asked::from_name(level).expect("a level");
             let options = RunOptions { asked, verify: true, ..RunOptions::default() };
@@ -371,19 +375,21 @@ fn a_run_judges_transactions_in_every_form_at_every_level() {
             assert_eq!(report.exit_code(), exit, "{form} {level}: {}", report.text());
         }
         let text = outcome("strongest").text();
-        for part in ["G-single-realtime", "predicates are not judged", "1 finding verified", "│  realtime  line"] {
-            assert!(text.contains(part), "{form}: {part} in\n{text}");
+        for part in
+            ["G-single-realtime", "predicate anomalies are not checked", "1 finding verified", "│  realtime  line"]
+        {
+            assert!(text.contains(part), "{form}: expected {part} in\n{text}");
         }
         let json = outcome("strict-serializable").json();
         for part in [r#""model":"transactions""#, r#""level":"strict-serializable""#, r#""type":"realtime""#] {
-            assert!(json.contains(part), "{form}: {part} in\n{json}");
+            assert!(json.contains(part), "{form}: expected {part} in\n{json}");
         }
         let refused = outcome("causal").text();
         assert!(
-            refused.contains("causal is not defined for transactions; defined are strict-serializable"),
+            refused.contains("causal is not defined for transactions; supported levels: strict-serializable"),
             "{refused}"
         );
-        std::fs::remove_file(&path).expect("it is ours");
+        std::fs::remove_file(&path).expect("the temporary file should be removable");
     }
 }
 
@@ -391,10 +397,10 @@ fn a_run_judges_transactions_in_every_form_at_every_level() {
 fn a_level_of_transactions_is_not_defined_for_registers() {
     let path = std::env::temp_dir().join(format!("quorate-txn-{}-register", std::process::id()));
     let text = "{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"ns\"}\n{\"p\":\"a\",\"f\":\"put\",\"k\":\"s\",\"v\":\"x\",\"inv\":1,\"ret\":2,\"r\":\"ok\"}\n";
-    std::fs::write(&path, text).expect("a file");
+    std::fs::write(&path, text).expect("the file should be writable");
     let options = RunOptions { asked: Asked::from_name("serializable").expect("a level"), ..RunOptions::default() };
     let report = run(&[Source::File(path.clone())], &options, &|_| {});
-    std::fs::remove_file(&path).expect("it is ours");
+    std::fs::remove_file(&path).expect("the temporary file should be removable");
     assert_eq!(report.exit_code(), 2);
-    assert!(report.text().contains("serializable is not defined for calls that are no transactions"));
+    assert!(report.text().contains("serializable is not defined for non-transactional operations"));
 }

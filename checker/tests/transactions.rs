@@ -1,4 +1,4 @@
-//! Transactions against the definitions of the levels, by brute force.
+//! Tests the transaction checker against brute-force implementations of the isolation levels.
 
 mod common;
 #[path = "common/isolation.rs"]
@@ -34,7 +34,7 @@ fn load(random: &mut Random, lists: bool) -> Load {
     }
 }
 
-/// Is every write of every key in some ok read of it?
+/// Returns whether every write appears in some committed read of its key.
 fn is_fully_read(txs: &[Tx]) -> bool {
     use quorate_checker::Outcome;
     let reads: Vec<&Mop> = txs.iter().filter(|tx| tx.outcome == Outcome::Ok).flat_map(|tx| &tx.mops).collect();
@@ -44,10 +44,10 @@ fn is_fully_read(txs: &[Tx]) -> bool {
     })
 }
 
-/// Judges, and has every finding verified.
+/// Checks the transactions and verifies every finding.
 fn judged(txs: &[Tx], options: &TxnOptions) -> TxnReport {
     let history = history(txs);
-    let report = check_transactions(&history, options).expect("well-formed");
+    let report = check_transactions(&history, options).expect("the history is well-formed");
     if let Err(refused) = verify(&history, &report, options) {
         panic!("{refused}\n{}{:#?}", shown(txs), report.findings);
     }
@@ -69,18 +69,19 @@ fn lists_are_judged_at_every_level_as_brute_force_does() {
             let case =
                 || format!("{} seed {seed} {runs:?} {load:?}\n{}{:#?}", level.name(), shown(&txs), report.findings);
             if expected {
-                assert_eq!(verdict, Verdict::Ok, "sound: {}", case());
+                assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
             } else {
                 *violated.entry(level.name()).or_default() += 1;
-                // With elements that nobody read, the definition of snapshots can be stricter than what data shows.
+                // With unread elements, the definition of snapshot isolation can be stricter than what the reads
+                // reveal.
                 if level.isolation != Isolation::SnapshotIsolation || is_fully_read(&txs) {
-                    assert_eq!(verdict, Verdict::Violation, "complete: {}", case());
+                    assert_eq!(verdict, Verdict::Violation, "completeness: {}", case());
                 }
             }
         }
     }
     println!("{violated:?}");
-    assert_eq!(violated.len(), 15, "every level is broken somewhere");
+    assert_eq!(violated.len(), 15, "every level should be violated by some history");
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn registers_are_never_blamed_for_what_brute_force_explains() {
             of_level.1 += u64::from(verdict == Verdict::Violation);
             if expected {
                 let case = || format!("{} seed {seed} {runs:?}\n{}{:#?}", level.name(), shown(&txs), report.findings);
-                assert_eq!(verdict, Verdict::Ok, "sound: {}", case());
+                assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
             }
         }
     }

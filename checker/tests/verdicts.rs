@@ -1,4 +1,4 @@
-//! Verdicts with a name: stories of each, and set-full against its definition read off element by element.
+//! Tests of the workload checkers, including a comparison of `set-full` with its element-by-element definition.
 
 mod common;
 
@@ -21,7 +21,7 @@ fn ints(items: &[i64]) -> Value {
     Value::List(Arc::new(items.iter().map(|item| Value::Int(*item)).collect()))
 }
 
-/// A history of one key from calls of clients of their own.
+/// Builds a single-key history with one client per operation.
 fn history(calls: &[(Kind, Value, i64, i64, Outcome)]) -> History {
     let mut history = History::new();
     let key = history.key("k");
@@ -49,7 +49,7 @@ fn unknown(call: (Kind, Value, i64, i64, Outcome)) -> (Kind, Value, i64, i64, Ou
     (call.0, call.1, call.2, call.3, Outcome::Unknown)
 }
 
-/// Judges, and has a counterexample verified.
+/// Checks the history and verifies any counterexample.
 fn judged(history: &History, options: &Options) -> Report {
     let report = check_history(history, options);
     for key in &report.keys {
@@ -70,12 +70,12 @@ fn set_full_finds_lost_elements_and_forgives_stale_ones_unless_it_is_asked_not_t
     let broken = |anomaly, operations: &[u32]| (Verdict::Violation, Some((anomaly, operations.to_vec())));
     assert_eq!(set_full(&[add(1, 0, 1), get(&[1], 2, 3)], true), ok);
     assert_eq!(set_full(&[add(1, 0, 1), add(2, 0, 1), get(&[2], 2, 3)], false), broken(Anomaly::Lost, &[2, 0]));
-    // A read that began before the add was over is no witness.
+    // A read that began before the add completed need not contain the element.
     assert_eq!(set_full(&[add(1, 0, 2), add(2, 0, 1), get(&[2], 2, 3)], false), ok);
     let stale = [add(1, 0, 1), get(&[], 2, 3), get(&[1], 4, 5)];
     assert_eq!(set_full(&stale, false), ok);
     assert_eq!(set_full(&stale, true), broken(Anomaly::Stale, &[1, 0, 2]));
-    // Nobody knows of an add without an answer, until somebody sees it.
+    // An unacknowledged add becomes known only when it is observed.
     assert_eq!(set_full(&[unknown(add(1, 0, 1)), add(2, 0, 1), get(&[2], 4, 5)], false), ok);
     let seen = [unknown(add(1, 0, 1)), add(2, 0, 1), get(&[1, 2], 2, 3), get(&[2], 4, 5)];
     assert_eq!(set_full(&seen, false), broken(Anomaly::Lost, &[3, 0, 2]));
@@ -85,7 +85,7 @@ fn set_full_finds_lost_elements_and_forgives_stale_ones_unless_it_is_asked_not_t
     failed.4 = Outcome::Fail;
     let shown = [add(1, 0, 1), add(2, 0, 1), failed, get(&[1, 7], 2, 3)];
     assert_eq!(set_full(&shown, false), broken(Anomaly::AbortedRead, &[3, 2]));
-    // Nothing was shown to stay.
+    // No element is stable, so the verdict is unknown.
     assert_eq!(set_full(&[add(1, 0, 1)], false), (Verdict::Unknown, None));
     assert_eq!(set_full(&[get(&[], 0, 1)], false), (Verdict::Unknown, None));
 }
@@ -94,15 +94,15 @@ fn set_full_finds_lost_elements_and_forgives_stale_ones_unless_it_is_asked_not_t
 fn of_stale_elements_the_longest_is_told_and_the_first_is_the_culprit() {
     let calls = [add(1, 0, 1), add(2, 4, 5), get(&[], 6, 7), get(&[2], 8, 9), get(&[1, 2], 10, 11)];
     let report = judged(&history(&calls), &options(ModelKind::SetFull, true));
-    assert_eq!(report.keys[0].told[1], "the longest after 0.000007s: 1");
+    assert_eq!(report.keys[0].told[1], "longest stale time: 0.000007s, for element 1");
     assert_eq!(report.violations().next().map(|found| found.operations.clone()), Some(vec![3, 0, 4]));
-    // What was there at first was added by nobody.
+    // An initial element has no add in the counterexample.
     let options = Options { init: ints(&[5]), ..options(ModelKind::SetFull, false) };
     let report = judged(&history(&[add(1, 0, 1), get(&[1], 2, 3)]), &options);
     assert_eq!(report.violations().next().map(|found| found.operations.clone()), Some(vec![1]));
 }
 
-/// The definition, element by element: what is wrong with the whole, if anything.
+/// Computes the `set-full` verdict directly from the definition, element by element.
 fn by_definition(calls: &[(Kind, Value, i64, i64, Outcome)], strict: bool) -> Verdict {
     let reads: Vec<_> = {
         let mut reads: Vec<_> = calls.iter().filter(|call| call.0 == Kind::Read).collect();
@@ -169,7 +169,7 @@ fn set_full_agrees_with_its_definition() {
             };
             calls.push(call);
         }
-        // Reads that begin at one moment have no order in the definition.
+        // The definition does not order reads that begin at the same time, so remove the ties.
         calls.sort_by_key(|call| call.2);
         calls.dedup_by_key(|call| call.2);
         for strict in [false, true] {
@@ -187,9 +187,9 @@ fn no_id_is_given_out_twice() {
     let lost = (Kind::Generate, Value::Absent, 4, 5, Outcome::Unknown);
     let report = judged(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &Options::deterministic(10));
     assert_eq!((report.verdict, report.keys[0].model), (Verdict::Ok, ModelKind::UniqueIds));
-    assert_eq!(report.keys[0].told, ["2 ids given out, each once"]);
+    assert_eq!(report.keys[0].told, ["2 ids generated, all unique"]);
     let report = judged(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &Options::deterministic(10));
-    let violation = report.violations().next().expect("a violation");
+    let violation = report.violations().next().expect("the report has a violation");
     assert_eq!((violation.anomaly, &violation.operations[..]), (Anomaly::GivenTwice, &[0, 2][..]));
 }
 
@@ -197,7 +197,7 @@ fn list(items: Vec<Value>) -> Value {
     Value::list(items)
 }
 
-/// `[[:send log [offset message]]]`, as Jepsen has it.
+/// Builds a send in Jepsen's format: `[[:send log [offset message]]]`.
 fn send(message: &str, offset: Option<i64>, from: i64, until: i64) -> (Kind, Value, i64, i64, Outcome) {
     let message = Value::text(message);
     let placed = offset.map_or(message.clone(), |offset| list(vec![Value::Int(offset), message]));
@@ -207,7 +207,7 @@ fn send(message: &str, offset: Option<i64>, from: i64, until: i64) -> (Kind, Val
 
 fn poll(messages: &[(i64, &str)], from: i64, until: i64) -> (Kind, Value, i64, i64, Outcome) {
     let messages = messages.iter().map(|(at, message)| list(vec![Value::Int(*at), Value::text(message)])).collect();
-    let logs = Value::map(vec![(Value::text("log"), list(messages))]).expect("one name");
+    let logs = Value::map(vec![(Value::text("log"), list(messages))]).expect("the map has a single key");
     (Kind::Poll, list(vec![list(vec![Value::token(":poll"), logs])]), from, until, Outcome::Ok)
 }
 
@@ -220,7 +220,7 @@ fn a_log_keeps_every_message_once_and_in_order() {
     };
     let (a, b, c) = (send("a", Some(0), 0, 1), send("b", Some(1), 2, 3), send("c", Some(5), 2, 3));
     assert_eq!(found(&[a.clone(), b.clone(), c.clone(), poll(&[(0, "a"), (1, "b"), (5, "c")], 4, 5)]), None);
-    // What was sent last may not have been polled yet.
+    // The last message sent may not have been polled yet.
     assert_eq!(found(&[a.clone(), b.clone(), poll(&[(0, "a")], 4, 5)]), None);
     assert_eq!(found(&[a.clone(), b.clone(), poll(&[(1, "b")], 4, 5)]), Some((Anomaly::Lost, vec![0, 2])));
     let holes = [a.clone(), b.clone(), c.clone(), poll(&[(0, "a"), (5, "c")], 4, 5)];
@@ -234,16 +234,17 @@ fn a_log_keeps_every_message_once_and_in_order() {
     let mut failed = send("z", None, 0, 1);
     failed.4 = Outcome::Fail;
     assert_eq!(found(&[failed, poll(&[(1, "z")], 2, 3)]), Some((Anomaly::AbortedRead, vec![1, 0])));
-    // Sent twice, it may stand at two offsets.
+    // A message sent twice may appear at two offsets.
     assert_eq!(found(&[a.clone(), send("a", None, 0, 1), poll(&[(0, "a"), (1, "a")], 2, 3)]), None);
-    // But where no poll ever shows it, it is lost at both.
+    // But if no poll returns it, it is lost.
     let twice = [a.clone(), send("a", Some(1), 0, 1), c.clone(), poll(&[(5, "c")], 4, 5)];
     assert_eq!(found(&twice), Some((Anomaly::Lost, vec![0, 3])));
-    // Whichever poll got furthest tells that what it passed over is lost.
+    // The poll that got furthest determines which unpolled messages are lost.
     let apart = [a.clone(), b.clone(), c.clone(), poll(&[(5, "c")], 4, 5), poll(&[(0, "a")], 4, 5)];
     assert_eq!(found(&apart), Some((Anomaly::Lost, vec![1, 3])));
     assert_eq!(found(&[a.clone(), poll(&[(0, "a"), (0, "a")], 2, 3)]), Some((Anomaly::OutOfOrder, vec![1])));
-    // Of all that stand further up the first to be over counts, of the same log, and not at the same moment.
+    // Among sends with higher offsets, the first to complete counts. It must be in the same log and complete strictly
+    // earlier.
     let slow = send("s", Some(9), 0, 100);
     assert_eq!(found(&[slow, c.clone(), send("d", Some(3), 4, 5)]), Some((Anomaly::OutOfOrder, vec![1, 2])));
     let slow = send("s", Some(4), 0, 100);
@@ -256,10 +257,10 @@ fn a_log_keeps_every_message_once_and_in_order() {
         list(vec![Value::Int(3), Value::text("d")]),
     ])]);
     assert_eq!(found(&[c.clone(), elsewhere]), None);
-    // A send without an answer that somebody polled happened after it began, too.
+    // A polled send with an unknown outcome also took effect after it began.
     let late = [c, send("u", None, 4, 5), poll(&[(3, "u")], 6, 7)];
     assert_eq!(found(&late), Some((Anomaly::OutOfOrder, vec![0, 1, 2])));
-    // A send of unknown outcome takes its offset from who polled it.
+    // A send with an unknown outcome gets its offset from the poll that returned it.
     assert_eq!(found(&[send("u", None, 0, 1), send("v", Some(1), 0, 1), poll(&[(0, "u"), (1, "v")], 2, 3)]), None);
 }
 
@@ -283,8 +284,12 @@ fn versions_that_must_grow_do() {
     };
     assert_eq!(judge(&[write(1, 0, 1, 5), write(2, 2, 3, 6)]), None);
     assert_eq!(judge(&[write(1, 0, 1, 5), write(2, 2, 3, 4)]), Some((Anomaly::VersionBack, vec![1, 0])));
-    assert_eq!(judge(&[write(1, 0, 2, 5), write(2, 2, 3, 4)]), None, "they overlap");
-    assert_eq!(judge(&[write(1, 0, 1, 5), write(2, 2, 3, 5)]), Some((Anomaly::VersionBack, vec![1, 0])), "it wrote");
+    assert_eq!(judge(&[write(1, 0, 2, 5), write(2, 2, 3, 4)]), None, "the writes overlap");
+    assert_eq!(
+        judge(&[write(1, 0, 1, 5), write(2, 2, 3, 5)]),
+        Some((Anomaly::VersionBack, vec![1, 0])),
+        "a write must increase the version"
+    );
     let read = |value, from, until, version| {
         let mut read = write(value, from, until, version);
         read.kind = Kind::Read;

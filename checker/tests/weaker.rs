@@ -1,4 +1,4 @@
-//! Which level holds: known histories, and brute force for the levels that have a plain definition.
+//! Tests of the weaker levels: known histories, and brute force for the levels with a simple definition.
 
 mod common;
 
@@ -6,8 +6,8 @@ use common::Random;
 use quorate_checker::levels::{Level, Staleness, staleness};
 use quorate_checker::{History, Kind, ModelKind, Operation, Options, Value, Verdict, strongest};
 
-/// Lines of `client: w x 1, r y 2` — each client's calls one after the other; client by client in real time unless a
-/// call carries `@start-end`.
+/// Parses lines such as `client: w x 1, r y 2`. Operations run sequentially, client after client, unless they give
+/// their times as `@start-end`.
 fn history(lines: &[&str]) -> History {
     let mut history = History::new();
     let mut now = 0;
@@ -30,7 +30,7 @@ fn history(lines: &[&str]) -> History {
     history
 }
 
-/// The levels that do not hold.
+/// Returns the names of the levels whose verdict is not ok.
 fn broken(history: &History) -> Vec<&'static str> {
     let ladder = strongest(history, &Options::deterministic(1_000_000));
     let broken = ladder.levels.iter().filter(|report| report.verdict != Verdict::Ok);
@@ -55,16 +55,16 @@ fn a_final_read_of_a_sum_may_miss_what_was_added_meanwhile() {
 
 #[test]
 fn each_level_is_told_from_the_next() {
-    // A stale read by somebody else breaks nothing but real time.
+    // A stale read by another client violates only linearizability.
     assert_eq!(broken(&history(&["a: w x 1, w x 2", "b: r x 1"])), ["linearizable"]);
-    // Two that see the other's write last: no one order (store buffers).
+    // Each client misses the other's write, so no total order exists (store buffering).
     let stores = ["a: w x 1 @0-1, r y nil @2-3", "b: w y 1 @4-5, r x nil @6-7"];
     assert_eq!(broken(&history(&stores)), ["linearizable", "sequential"]);
-    // Two that disagree for ever about the order of two writes.
+    // Two clients permanently disagree on the order of two writes.
     let split = ["a: w x 1", "b: w x 2", "c: r x 1, r x 2", "d: r x 2, r x 1"];
     let expected = ["linearizable", "sequential", "causal-convergence", "per-key-sequential"];
     assert_eq!(broken(&history(&split)), expected);
-    // Seen through a third: causality lost, sessions intact but for writes-follow-reads.
+    // A dependency through a third client violates causality and, of the session guarantees, only writes-follow-reads.
     let through = ["a: w x 1", "b: r x 1, w y 1", "c: r y 1, r x nil"];
     let above = ["linearizable", "sequential", "causal-convergence", "causal"];
     let with = |last: &[&'static str]| [&above[..], last].concat();
@@ -73,7 +73,7 @@ fn each_level_is_told_from_the_next() {
     assert_eq!(broken(&history(&["a: w x 1, r x nil"])), with(&[per_key, "read-your-writes"]));
     assert_eq!(broken(&history(&["a: w x 1", "b: r x 1, r x nil"])), with(&[per_key, "monotonic-reads"]));
     assert_eq!(broken(&history(&["a: w x 1, w y 1", "b: r y 1, r x nil"])), with(&["monotonic-writes"]));
-    assert_eq!(broken(&history(&["a: r x 7"])).len(), 10, "a value out of thin air keeps no promise");
+    assert_eq!(broken(&history(&["a: r x 7"])).len(), 10, "a thin-air value violates every level");
     assert_eq!(broken(&history(&["a: w x 1", "b: r x 1"])).len(), 0);
 }
 
@@ -88,7 +88,7 @@ fn a_level_that_does_not_fit_into_the_memory_is_unknown() {
     let lines: Vec<String> = (0..20).map(|client| format!("c{client}: w x {client}, r x {client}, r y nil")).collect();
     let all: Vec<String> = (0..20).map(|value| format!("r x {value}")).collect();
     let late = format!("late: {}", all.join(", "));
-    // Two disagree about the order of two writes, so nothing stronger says that they could agree.
+    // Two clients disagree on the order of two writes, so no stronger level can imply convergence.
     let split = ["p: r x 0, r x 1", "q: r x 1, r x 0", late.as_str()];
     let history = history(&lines.iter().map(String::as_str).chain(split).collect::<Vec<_>>());
     let judged = |bytes: usize, level: Level| {
@@ -98,7 +98,7 @@ fn a_level_that_does_not_fit_into_the_memory_is_unknown() {
     };
     assert_eq!(judged(1 << 20, Level::CausalConvergence), Verdict::Violation);
     assert_eq!(judged(1 << 20, Level::Causal), Verdict::Ok);
-    // Room for the vector clocks, not for the demands on an order of writes; then not even for those.
+    // Enough memory for the vector clocks but not for the write-order constraints; then not even for the clocks.
     assert_eq!(judged(8 << 10, Level::CausalConvergence), Verdict::Unknown);
     assert_eq!(judged(8 << 10, Level::Causal), Verdict::Ok);
     assert_eq!(judged(1 << 10, Level::Causal), Verdict::Unknown);
@@ -111,14 +111,15 @@ fn staleness_counts_what_is_certain() {
         "b: r x 1 @80-90, r x 3 @100-110, r x 4 @120-130",
     ]);
     let measured = staleness::measure(&history, &Options::default());
-    // The first is three versions and 50 old, since 2 was over at 30; the second one version and 30.
+    // The first read is stale by 3 versions and 50 ticks, because write 2 completed at 30. The second is stale by 1
+    // version and 30 ticks.
     let expected = Staleness { reads: 3, unmeasured: 0, times: vec![30, 50], versions: vec![1, 3], delta: Some(50) };
     assert_eq!(measured, expected);
     assert_eq!(
         (measured.ppm_behind(0), measured.ppm_behind(1), measured.ppm_older_than(49)),
         (666_666, 333_333, 333_333)
     );
-    // Concurrent writes do not count, and thin air cannot be mended by a shift.
+    // Concurrent writes do not count, and no shift can fix a read from the future.
     let fresh = history_of("a: w x 1 @0-10, w x 2 @20-30", "b: r x 1 @25-26");
     assert_eq!(staleness::measure(&fresh, &Options::default()).times, Vec::<i64>::new());
     let future = history_of("a: w x 1 @20-30", "b: r x 1 @0-5");
@@ -129,7 +130,8 @@ fn history_of(a: &str, b: &str) -> History {
     history(&[a, b])
 }
 
-/// Unique values on two keys by three clients, answers drawn at random among what is ever written.
+/// Generates a history of three clients and two keys with unique values. Reads return random values among those ever
+/// written.
 fn draw(random: &mut Random) -> History {
     let mut history = History::new();
     let keys = [history.key("x"), history.key("y")];
@@ -159,7 +161,7 @@ fn draw(random: &mut Random) -> History {
     history
 }
 
-/// One order that respects each client's own: tried in full.
+/// Searches exhaustively for a total order that respects each client's program order.
 fn is_sequential(history: &History, next: &mut Vec<usize>, sessions: &[Vec<u32>], held: &mut [Value; 2]) -> bool {
     if (0..sessions.len()).all(|session| next[session] == sessions[session].len()) {
         return true;
@@ -186,7 +188,7 @@ fn is_sequential(history: &History, next: &mut Vec<usize>, sessions: &[Vec<u32>]
     false
 }
 
-/// The causal order by closure, and the two bad patterns by their definition.
+/// Checks causal consistency by definition: computes the transitive closure, then looks for the two bad patterns.
 fn is_causal(history: &History) -> bool {
     let count = history.len();
     let operation = |at: usize| history.operation(at as u32);
@@ -250,7 +252,7 @@ fn sequential_and_causal_agree_with_brute_force() {
         assert_eq!(holds(Level::PerKeySequential), per_key, "seed {seed}: {:#?}", history.operations());
         assert!(!sequential || per_key);
         coherent += u32::from(per_key && !sequential);
-        // The order of strength itself.
+        // Check the implications between levels.
         assert!(!holds(Level::Linearizable) || sequential);
         assert!(!sequential || holds(Level::CausalConvergence));
         assert!(!holds(Level::CausalConvergence) || causal);

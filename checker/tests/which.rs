@@ -1,4 +1,4 @@
-//! The examples of WHICH.md, run: each ends with the code it names and says what it says.
+//! Runs the examples in WHICH.md, and checks each one's exit code and report text.
 
 mod options;
 
@@ -7,7 +7,7 @@ use quorate_checker::{Source, run};
 
 const PAGE: &str = include_str!("../WHICH.md");
 
-/// One example: the words behind its fence, and the file.
+/// One example: the attributes after its code fence, and the file contents.
 struct Example {
     line: usize,
     name: String,
@@ -17,7 +17,7 @@ struct Example {
     text: String,
 }
 
-/// The text between the quotes behind a name.
+/// Returns the quoted value of the attribute `name`.
 fn quoted<'a>(words: &'a str, name: &str) -> Option<&'a str> {
     words.split_once(&format!("{name}=\""))?.1.split('"').next()
 }
@@ -32,8 +32,10 @@ fn examples() -> Vec<Example> {
             line: at + 1,
             name: name.to_string(),
             words: words.to_string(),
-            exit: quoted(line, "exit").and_then(|exit| exit.parse().ok()).expect("an exit code"),
-            says: quoted(line, "says").expect("what is said").to_string(),
+            exit: quoted(line, "exit")
+                .and_then(|exit| exit.parse().ok())
+                .expect("the example should have a numeric `exit` attribute"),
+            says: quoted(line, "says").expect("the example should have a `says` attribute").to_string(),
             text: text.map(|line| format!("{line}\n")).collect(),
         });
     }
@@ -43,19 +45,24 @@ fn examples() -> Vec<Example> {
 #[test]
 fn every_example_ends_as_the_page_says() {
     let folder = std::env::temp_dir().join(format!("quorate-which-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("a folder");
+    std::fs::create_dir_all(&folder).expect("the temporary directory should be created");
     let (mut wrong, all) = (Vec::new(), examples());
     for example in &all {
         let path = folder.join(&example.name);
-        std::fs::write(&path, &example.text).expect("a file");
+        std::fs::write(&path, &example.text).expect("the file should be writable");
         let report = run(&[Source::File(path)], &options(&example.words), &|_| {});
         if report.exit_code() != example.exit || !report.text().contains(&example.says) {
-            wrong.push(format!("line {}: {}\n{}", example.line, report.exit_code(), report.text()));
+            wrong.push(format!(
+                "example on line {}: exit code {}\n{}",
+                example.line,
+                report.exit_code(),
+                report.text()
+            ));
         }
     }
-    std::fs::remove_dir_all(&folder).expect("our own folder");
+    std::fs::remove_dir_all(&folder).expect("the temporary directory should be removable");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    // Every section has one.
+    // Every section should have an example.
     let sections = PAGE.lines().filter(|line| line.starts_with("## ")).count();
     assert!(all.len() >= sections, "{} examples in {sections} sections", all.len());
 }

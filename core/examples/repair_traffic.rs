@@ -1,11 +1,13 @@
-//! What two homes tell each other until they hold the same: bytes, messages, rounds and time, by how much they differ.
+//! Anti-entropy benchmark: the bytes, messages, rounds and time that two replicas need to converge, by number of
+//! differing keys.
 //!
 //! ```text
 //! cargo run --release -p quorate-core --example repair_traffic [KEYS [DIFFERENCES…]]
 //! ```
 //!
-//! Both hold so many keys of 16 bytes with values of 100; of some the second holds a newer version. Every message is encoded as
-//! it would be on a wire without delay. Time is that of the nodes' clocks, from the first comparison on.
+//! Both replicas hold KEYS keys of 16 bytes with 100-byte values. The second has a newer version of DIFFERENCES of
+//! them. Messages are measured in their wire encoding and delivered without delay. Time is measured on the nodes'
+//! clocks from the first comparison.
 
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
@@ -28,12 +30,13 @@ const PARTITIONS: u16 = 256;
 const START_OF_WALLS: u64 = 1_700_000_000_000_000;
 
 fn main() {
-    let numbers: Vec<u64> = std::env::args().skip(1).map(|text| text.parse().expect("numbers")).collect();
+    let numbers: Vec<u64> =
+        std::env::args().skip(1).map(|text| text.parse().expect("the arguments must be numbers")).collect();
     let keys = numbers.first().copied().unwrap_or(100_000);
     let differences = numbers.get(1..).filter(|given| !given.is_empty()).unwrap_or(&[0, 1, 100, 10_000]);
     println!(
         "{:>9} {:>11} {:>14} {:>14} {:>9} {:>7} {:>8}",
-        "keys", "differences", "compared, B", "brought, B", "messages", "rounds", "seconds"
+        "keys", "differences", "diff bytes", "repair bytes", "messages", "rounds", "seconds"
     );
     for &differing in differences {
         let mut pair = Pair::holding(keys, differing);
@@ -49,11 +52,11 @@ struct Pair {
     waiting: VecDeque<(usize, Message)>,
     now: Instant,
     is_equal: bool,
-    /// Bytes of sums and lists, and of what was brought because of them.
+    /// Bytes of Merkle hashes and key lists. `repair_bytes` counts the resulting repair traffic.
     compared: usize,
     brought: usize,
     messages: usize,
-    /// Comparisons that either has begun, the one included that finds them equal.
+    /// Comparisons started by either node, including the final one that finds no difference.
     rounds: usize,
 }
 
@@ -62,7 +65,7 @@ impl Pair {
         let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
         let all = Keyspace::new(Bytes::new(), Mode::Lww, [2, 1, 1]);
         let founding = Founding::checked(CLUSTER, vec![member(1), member(2)], PARTITIONS, 2, vec![all]);
-        let founding = founding.expect("a cluster that can be");
+        let founding = founding.expect("the bootstrap configuration is valid");
         let config = Config::default();
         let nodes = [1, 2].map(|id| Node::found(NodeId(id), founding.clone(), config.clone(), u64::from(id)));
         let mut pair = Self {
@@ -80,30 +83,31 @@ impl Pair {
         let cluster = ClusterState::founded(founding);
         let value = Bytes::from(vec![7; 100]);
         for number in 0..keys {
-            let key = Key::new(format!("user:{number:011}").into()).expect("short");
-            let place = cluster.place(&key).expect("every key has one");
+            let key = Key::new(format!("user:{number:011}").into()).expect("the key is short enough");
+            let place = cluster.place(&key).expect("every key has a partition");
             let row = Row::data(place.group, place.partition, key);
             for (at, disk) in pair.disks.iter_mut().enumerate() {
                 let ticks = 1 + u64::from(at == 1 && number < differing);
-                let version = Version { hlc: Hlc::from_ticks(ticks).expect("small"), ..Version::ABSENT };
+                let version =
+                    Version { hlc: Hlc::from_ticks(ticks).expect("the timestamp is in range"), ..Version::ABSENT };
                 let record = Record::stamped(version, Content::Value(value.clone()));
                 disk.carry_out(StoreOp::step(Step::Merge { row: row.clone(), record }));
             }
         }
         for (at, disk) in pair.disks.iter().enumerate() {
-            let facts = store::facts(disk).expect("what a node has written");
+            let facts = store::facts(disk).expect("the node's stored state is readable");
             pair.nodes[at] = Node::recover(config.clone(), at as u64, &facts, disk.applied());
         }
         pair
     }
 
-    /// Lets them compare until they find that they hold the same; how long that took.
+    /// Runs anti-entropy until the replicas converge, and returns the elapsed time in seconds.
     fn run(&mut self) -> f64 {
         (self.is_equal, self.compared, self.brought, self.messages, self.rounds) = (false, 0, 0, 0, 0);
         let began = self.now;
         while !self.is_equal {
             self.pass(Duration::from_millis(10));
-            assert!(self.now.since(began) < Duration::from_secs(3_600), "they never hold the same");
+            assert!(self.now.since(began) < Duration::from_secs(3_600), "the replicas did not converge within an hour");
         }
         self.now.since(began).as_micros() as f64 / 1e6
     }
@@ -123,7 +127,7 @@ impl Pair {
                 let sum = match message.body {
                     Body::Repair(_) => Some(&mut self.compared),
                     Body::Hint(_) => Some(&mut self.brought),
-                    // They introduce themselves.
+                    // Identity handshake and other traffic is not counted.
                     _ => None,
                 };
                 if let Some(sum) = sum {

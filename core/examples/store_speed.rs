@@ -1,5 +1,5 @@
-//! What a put costs the core, in instructions: its store message as bytes and back, the coordinator, a home, and the
-//! batch that makes it durable.
+//! Instruction-count benchmark of a put in the core: encoding and decoding its store message, the coordinator, a
+//! replica, and the WAL batch.
 //!
 //! ```text
 //! cargo build --release -p quorate-core --example store_speed
@@ -8,8 +8,8 @@
 //! done
 //! ```
 //!
-//! Run it with two counts: the difference of what callgrind collected, through the difference of the counts, is the cost
-//! of one. The disk is left out, and the tree holds nothing, so what is counted is the core alone.
+//! Run it with two different counts. The cost of one iteration is the difference in instructions divided by the
+//! difference in counts. The disk and the tree are stubs, so only the core is measured.
 
 use bytes::Bytes;
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
@@ -42,11 +42,11 @@ fn main() {
         "coordinator" => coordinator(count),
         "replica" => replica(count),
         "batch" => batches(count),
-        _ => eprintln!("encode, decode, coordinator, replica or batch, and how many"),
+        _ => eprintln!("usage: store_speed encode|decode|coordinator|replica|batch [COUNT]"),
     }
 }
 
-/// A disk that keeps nothing and a tree that holds nothing.
+/// A stub disk and tree that discard all writes.
 struct Nowhere;
 
 impl Disk for Nowhere {
@@ -92,22 +92,24 @@ impl Tree for Nowhere {
     }
 }
 
-/// So many batches of 64 merges of 100 bytes.
+/// Commits `count` batches of 64 merges with 100-byte values.
 fn batches(count: u64) {
-    let (mut store, _) = Store::open(&mut Nowhere, Nowhere, Options::default()).expect("an empty disk");
+    let (mut store, _) = Store::open(&mut Nowhere, Nowhere, Options::default()).expect("an empty disk can be opened");
     let value = Bytes::from(vec![7; 100]);
-    let keys: Vec<Key> = (0..BATCH).map(|key| Key::new(format!("user:{key:016}").into()).expect("short")).collect();
+    let keys: Vec<Key> =
+        (0..BATCH).map(|key| Key::new(format!("user:{key:016}").into()).expect("the key is short enough")).collect();
     let mut ended = Vec::new();
     for round in 1..=count {
         for (key, number) in keys.iter().zip(1..) {
-            let version = Version { hlc: Hlc::from_ticks(round).expect("small"), ..Version::ABSENT };
+            let version =
+                Version { hlc: Hlc::from_ticks(round).expect("the timestamp is in range"), ..Version::ABSENT };
             let record = Record::stamped(version, Content::Value(value.clone()));
             let row = Row::data(GroupId(0), PartitionId(number as u16), key.clone());
             let token = StoreToken { owner: Owner::Replica, number: round * BATCH + number };
             assert_eq!(store.submit(token, StoreOp::step(Step::Merge { row, record })), None);
         }
-        let batch = store.seal().expect("records wait");
-        store.committed(batch.id(), Ok(()), &mut ended).expect("a disk that never fails");
+        let batch = store.seal().expect("records are pending");
+        store.committed(batch.id(), Ok(()), &mut ended).expect("the stub disk never fails");
         assert_eq!(ended.len() as u64, BATCH);
         ended.clear();
         store.flushed(store.synced());
@@ -124,11 +126,11 @@ fn encode(count: u64) {
 fn decode(count: u64) {
     let bytes = wire::encode(CLUSTER, 0, &Cluster::founded().store_message()).into_bytes();
     for _ in 0..count {
-        black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("our own bytes"));
+        black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("an encoded message decodes"));
     }
 }
 
-/// So many puts at a node that keeps no copy, and the answers of all three homes.
+/// Runs `count` puts on a coordinator that is not a replica of the key, including the replies of all three replicas.
 fn coordinator(count: u64) {
     let mut cluster = Cluster::founded();
     let said = cluster.store_message();
@@ -136,13 +138,13 @@ fn coordinator(count: u64) {
     for sequence in 0..count {
         cluster.nodes[0].handle(NOW, put(sequence + 3), &mut effects);
         let asked: Vec<(NodeId, Message)> = effects.drain().filter_map(sent).collect();
-        assert_eq!(asked.len(), 3, "it asks three homes and nobody else");
+        assert_eq!(asked.len(), 3, "the coordinator sends to exactly three replicas");
         let mut replies = 0;
         for (from, message) in asked {
             let Body::Replica(ReplicaRequest::Store { round, record, .. }) = message.body else {
-                panic!("a put stores")
+                panic!("a put sends store requests")
             };
-            let sender = cluster.nodes[from.0 as usize - 1].sender().expect("a member has a life");
+            let sender = cluster.nodes[from.0 as usize - 1].sender().expect("a member has an incarnation");
             let body = Body::ReplicaReply(ReplicaReply::Stored { round, held: record.summary() });
             cluster.nodes[0].handle(
                 NOW,
@@ -155,7 +157,7 @@ fn coordinator(count: u64) {
     }
 }
 
-/// So many times the same store message and the end of its merge.
+/// Handles the same store message and the completion of its merge `count` times.
 fn replica(count: u64) {
     let mut cluster = Cluster::founded();
     let (to, message) = cluster.first_put();
@@ -165,7 +167,9 @@ fn replica(count: u64) {
     let mut outcome: Option<StoreOutcome> = None;
     for _ in 0..count {
         home.handle(NOW, Input::Message { from: NodeId(1), message: message.clone() }, &mut effects);
-        let Some(Effect::Store { token, op }) = effects.drain().next() else { panic!("a store message is stored") };
+        let Some(Effect::Store { token, op }) = effects.drain().next() else {
+            panic!("a store request causes a storage operation")
+        };
         let outcome = outcome.get_or_insert_with(|| rows.carry_out(op)).clone();
         let synced = LogPosition(1 << 40);
         home.handle(NOW, Input::Stored { token, outcome, synced }, &mut effects);
@@ -173,7 +177,7 @@ fn replica(count: u64) {
     }
 }
 
-/// Four nodes that know each other and keep three copies.
+/// Four bootstrapped nodes with a replication factor of 3.
 struct Cluster {
     nodes: Vec<Node>,
 }
@@ -183,7 +187,7 @@ impl Cluster {
         let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
         let all = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
         let founding = Founding::checked(CLUSTER, (1..=4).map(member).collect(), 256, 3, vec![all]);
-        let founding = founding.expect("a cluster that can be");
+        let founding = founding.expect("the bootstrap configuration is valid");
         let node = |id: u32| Node::found(NodeId(id), founding.clone(), Config::default(), u64::from(id));
         let mut nodes: Vec<Node> = (1..=4).map(node).collect();
         let mut disks = vec![MapTree::default(); nodes.len()];
@@ -196,7 +200,7 @@ impl Cluster {
         let mut has_put = false;
         loop {
             let Some((at, input)) = inputs.pop_front() else {
-                // The first put waits for a lease of stamps; later ones find it.
+                // The first put waits for a durable timestamp reservation. Later puts reuse it.
                 if std::mem::replace(&mut has_put, true) {
                     return Self { nodes };
                 }
@@ -221,7 +225,7 @@ impl Cluster {
         }
     }
 
-    /// What the first node sends a home for a put, and which home that is.
+    /// Returns the first store message that node 1 sends for a put, and its destination.
     fn first_put(&mut self) -> (NodeId, Message) {
         let mut effects = Effects::default();
         self.nodes[0].handle(NOW, put(2), &mut effects);
@@ -233,9 +237,9 @@ impl Cluster {
     }
 }
 
-/// A put of 100 bytes, under a key that the first node keeps no copy of.
+/// Returns a put of 100 bytes for a key that node 1 does not replicate.
 fn put(sequence: u64) -> Input {
-    let (key, value) = (Key::new(Bytes::from_static(b"user:2")).expect("short"), vec![7; 100].into());
+    let (key, value) = (Key::new(Bytes::from_static(b"user:2")).expect("the key is short enough"), vec![7; 100].into());
     let command = Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None };
     let request = ClientRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
     Input::Client { call: CallId { connection: 1, sequence }, request }

@@ -1,8 +1,8 @@
-//! How long messages take to become bytes and to be read again, one thread, nothing else.
+//! Single-threaded benchmark of message encoding and decoding.
 //!
 //! `cargo run --release -p quorate-core --example wire_speed`
 
-#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a stopwatch around the core, not in it")]
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the benchmark times the core from outside")]
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::io::message::{Body, Message, ReplicaReply, ReplicaRequest, Round, Route, Sender, StampRule, Wanted};
@@ -14,7 +14,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
-/// Many short rounds: the best of them fits between two interruptions even on a busy machine.
+/// Use many short rounds, so that the fastest one runs uninterrupted even on a busy machine.
 const ROUNDS: u32 = 200;
 
 fn main() {
@@ -22,9 +22,9 @@ fn main() {
         RequestId { incarnation: Incarnation(0x1234_5678_9abc), boot: Boot(12), counter: 7_000_000, slot: 300 };
     let round = Round { request, phase: 1, epoch: Epoch(40) };
     let within = Duration::from_millis(900);
-    let key = Key::new(Bytes::from_static(b"user:0000000123456789")).expect("of a key's length");
+    let key = Key::new(Bytes::from_static(b"user:0000000123456789")).expect("the key is short enough");
     let version = Version {
-        hlc: Hlc::from_ticks(1_700_000_000_123_456_789).expect("in range"),
+        hlc: Hlc::from_ticks(1_700_000_000_123_456_789).expect("the timestamp is in range"),
         dot: Dot { actor: Actor { node: NodeId(3), incarnation: Incarnation(u64::MAX / 3) }, sequence: 9_000_000 },
     };
     let store = |bytes: usize| {
@@ -55,7 +55,8 @@ fn main() {
 
 fn measure(name: &str, body: Body, times: u32) {
     let sender = Sender { incarnation: Incarnation(u64::MAX / 5), boot: Boot(12), position: LogPosition(1 << 34) };
-    let message = Message { sender, clock: Hlc::from_ticks(1 << 60).expect("in range"), epoch: Epoch(4), body };
+    let message =
+        Message { sender, clock: Hlc::from_ticks(1 << 60).expect("the timestamp is in range"), epoch: Epoch(4), body };
     let bytes = wire::encode(CLUSTER, 0, &message).into_bytes();
     let encode = best(times, || {
         for _ in 0..times {
@@ -64,10 +65,10 @@ fn measure(name: &str, body: Body, times: u32) {
     });
     let whole = best(times, || {
         for _ in 0..times {
-            black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("our own bytes"));
+            black_box(wire::decode_whole(CLUSTER, black_box(bytes.clone())).expect("an encoded message decodes"));
         }
     });
-    // As a connection does it: reads of some 64 KiB that hold many messages.
+    // Imitate a connection: each read is about 64 KiB and contains many messages.
     let per_read = (64 << 10) / bytes.len() + 1;
     let mut stream = f64::MAX;
     for _ in 0..ROUNDS {
@@ -76,7 +77,7 @@ fn measure(name: &str, body: Body, times: u32) {
         let mut decoder = Decoder::new(CLUSTER, Limits::default());
         let begin = Instant::now();
         for input in &mut inputs {
-            while let Some(message) = decoder.next(input).expect("our own bytes") {
+            while let Some(message) = decoder.next(input).expect("an encoded message decodes") {
                 black_box(message);
             }
         }
@@ -85,7 +86,7 @@ fn measure(name: &str, body: Body, times: u32) {
     println!("{name:<22} {:>8} {encode:>9.0} ns {stream:>13.0} ns {whole:>11.0} ns", bytes.len());
 }
 
-/// Nanoseconds for one time, in the best of some rounds: what the code costs, not what the machine was busy with.
+/// Returns the nanoseconds per iteration in the fastest round, which excludes interference from other processes.
 fn best(times: u32, mut run: impl FnMut()) -> f64 {
     let round = |_| {
         let begin = Instant::now();

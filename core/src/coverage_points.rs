@@ -1,4 +1,4 @@
-//! Every mark of this crate, as a list of the tables that stand in the files: see [`crate::reach`].
+//! The list of all coverage points in this crate, collected from the tables that the modules declare with `marks!`.
 
 use crate::protocol::{
     anti_entropy, chain, cleanup, config_apply, coordinator, data_loss, hints, identity, raft, rebuild, region_relay,
@@ -8,7 +8,7 @@ use crate::state::clocks;
 use crate::storage::{store, wal};
 use crate::types::coverage::{Marks, Reached};
 
-/// The tables; one more file with marks is one more line, here or in the `TABLES` of its folder.
+/// All coverage tables. A new module with coverage points needs a line here or in the `TABLES` of its parent module.
 const TABLES: &[&[&Marks]] = &[
     &[
         &clocks::MARKS,
@@ -38,7 +38,10 @@ const COUNT: usize = {
         let mut file = 0;
         while file < TABLES[folder].len() {
             let marks = TABLES[folder][file];
-            assert!(marks.first.is_none() || Reached::has_room_for(marks), "more marks than bits: see reach.rs");
+            assert!(
+                marks.first.is_none() || Reached::has_room_for(marks),
+                "more coverage points than `Reached` has bits"
+            );
             count += marks.words.len();
             file += 1;
         }
@@ -47,7 +50,7 @@ const COUNT: usize = {
     count
 };
 
-/// The words of all of them, by file.
+/// The names of all coverage points, grouped by module.
 pub const MARKS: [&str; COUNT] = {
     let mut all = [""; COUNT];
     let mut at = 0;
@@ -70,12 +73,12 @@ pub const MARKS: [&str; COUNT] = {
 };
 
 impl Reached {
-    /// The words of each mark passed.
+    /// Returns the name of each coverage point reached.
     pub fn words(self) -> impl Iterator<Item = &'static str> {
         self.bits().map(|bit| {
             let of = |marks: &&&Marks| marks.first.is_some_and(|first| (first..marks.end()).contains(&bit));
-            let marks = TABLES.iter().copied().flatten().find(of).expect("only marks of a table are passed");
-            marks.words[bit - marks.first.expect("it has bits")]
+            let marks = TABLES.iter().copied().flatten().find(of).expect("every reached bit belongs to a table");
+            marks.words[bit - marks.first.expect("the table was selected for having bits")]
         })
     }
 }

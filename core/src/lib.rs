@@ -1,29 +1,31 @@
-//! The protocol core of Quorate: a node is a function from inputs to effects.
+//! The protocol core of Quorate: a deterministic, sans-I/O state machine that turns inputs into effects.
 //!
-//! Five sentences carry the whole house:
+//! Design rules:
 //!
-//! 1. **A node is a function**: [`Node::handle`] is the only way to change a node, so a run is a list of inputs.
-//! 2. **Data flows one way**: input, node, one protocol, effects, host, and later an input again.
-//! 3. **Hosts are thin and replaceable**: a simulator and a TCP runtime both deliver inputs, carry out effects and wake
-//!    the node at [`Node::next_deadline`].
-//! 4. **Everything that decides is in the node's state**: clock readings come in, the random generator is a field, the
-//!    ends of storage operations come in. A node is `Clone + Serialize`; a snapshot plus inputs replays exactly.
-//! 5. **What is acknowledged is durable**: storage ends are inputs, so a crash can come between "asked" and "durable".
+//! 1. **One entry point**: [`Node::handle`] is the only way to change a node, so a run is a list of inputs.
+//! 2. **One-way data flow**: an input goes to the node and on to one protocol, which emits effects. The host executes
+//!    them and later delivers the results as new inputs.
+//! 3. **Thin, replaceable hosts**: the simulator and the TCP runtime both deliver inputs, execute effects and wake the
+//!    node at [`Node::next_deadline`].
+//! 4. **No hidden state**: clock readings and storage completions are inputs, and the RNG is a field. A node is
+//!    `Clone + Serialize`, so a snapshot plus the inputs after it replays exactly.
+//! 5. **Acknowledged means durable**: storage completions are inputs, so a crash can fall between issuing a write and
+//!    its becoming durable.
 //!
-//! Layers; a file imports only from rows above its own:
+//! Layers; a module imports only from the rows above its own:
 //!
 //! ```text
-//! vocabulary   shared  several  plain  id  time  keyspace  config  version/  row  update  durable  presence
-//! calculation  placement  quorum  reach: marks of rare branches
-//! speech       message/  timers  input  effect/           wire/: messages as bytes
-//! stage        stamps  walls  liveness  lease  lease_guard  hashes  context  clocks
-//! protocols    identity  configuration  config_log/  membership/  replica  coordinator/  hints/  repair/  refill
-//!              losses  vacate  expiry  chain/
-//! node         router, then node: the only files that import protocols;  marks: the list of what sweeps ask for
-//! storage      wal/: the log over `trait Disk`;  store/: log, then tree. Used by hosts, not by protocols.
+//! types/      ids, time, configuration, keyspaces, versions, rows, coverage points
+//! cluster/    cluster metadata, replica placement, quorum rules
+//! io/         inputs, effects, timers, messages, wire format, storage operations
+//! storage/    wal/: the write-ahead log over `trait Disk`; store/: log plus tree. Used by hosts.
+//! state/      state shared by the protocols: clocks, reachability, read leases, Merkle hashes
+//! protocol/   identity, raft/, swim/, replica, coordinator/, hints/, anti_entropy/, rebuild,
+//!             data_loss, cleanup, ttl, chain/, region_relay, config_apply
+//! top level   router and node, the only modules that import protocols; coverage_points
 //! ```
 //!
-//! Read [`node`] first, then `router.rs`, then `coordinator/mod.rs`.
+//! Start with [`node`], then read the router and the coordinator.
 #![no_std]
 extern crate alloc;
 

@@ -1,4 +1,4 @@
-//! One member of the cluster as its host sees it: how it begins, the one way to change it, and what it can be asked.
+//! The host's interface to a node: constructors, the input handler and read-only queries.
 
 use crate::cluster::ClusterState;
 use crate::io::effect::{BlankReason, Effects, IdentityNotice, Unavailable};
@@ -44,7 +44,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// One member of the cluster, or a node that stays out. [`Node::handle`] is the only way to change it.
+/// A cluster node, which may be serving, joining or fenced. [`Node::handle`] is the only way to change it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Node {
     now: Instant,
@@ -53,9 +53,9 @@ pub struct Node {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Role {
-    /// Shut out: its disk cannot be trusted, so it has no life. It says so to whoever asks.
+    /// Fenced without an identity, because its disk cannot be trusted. It rejects every client request.
     ShutOut { told: bool },
-    /// With one.
+    /// A node with an identity.
     Named(Box<Named>),
 }
 
@@ -69,19 +69,19 @@ struct Named {
 }
 
 impl Node {
-    /// A member named by the founding record of a new cluster, on an empty disk. It counts once every member has
-    /// remembered it. `seed` feeds every random choice it will ever make.
+    /// Creates a bootstrap member of a new cluster, on an empty disk. It starts serving once every member has durably
+    /// recorded it. `seed` determines all its random choices.
     ///
     /// # Panics
-    /// When the founding record does not name `me`: the host checks its configuration first.
+    /// If the bootstrap configuration does not list `me`. The host must validate its configuration first.
     pub fn found(me: NodeId, founding: Founding, config: Config, seed: u64) -> Self {
         let incarnation = Incarnation(stream(seed, 0, 0).next_u64().max(1));
         Self::begun(IdentityRecord { me, incarnation, founding, stage: IdentityStage::Founding }, config, seed)
     }
 
-    /// A node on an empty disk that founds nothing: new to a running cluster, or back without its disk. It draws a life
-    /// and asks to be let in with it; until a committed change says so it counts for nothing. `seed` must be another
-    /// than that of any life before.
+    /// Creates a node that joins a running cluster on an empty disk, either as a new member or after losing its disk.
+    /// It generates an incarnation and requests admission, and does not serve until a committed change admits it.
+    /// `seed` must differ from that of every earlier incarnation.
     pub fn blank(me: NodeId, founding: Founding, config: Config, seed: u64) -> Self {
         let incarnation = Incarnation(stream(seed, u64::MAX, 0).next_u64().max(1));
         Self::begun(IdentityRecord { me, incarnation, founding, stage: IdentityStage::Joining }, config, seed)
@@ -94,29 +94,33 @@ impl Node {
         Self::named(config, seed, &durable, LogPosition(0))
     }
 
-    /// A node whose disk cannot be trusted: acknowledged state is lost. It has no life, says nothing to its peers and
-    /// writes nothing, until its operator has given it an empty disk.
+    /// Creates a fenced node, for a disk that has lost acknowledged state. The node has no incarnation, sends nothing
+    /// to its peers and writes nothing until the operator gives it an empty disk.
     pub fn shut_out() -> Self {
         Self { now: Instant::ZERO, role: Role::ShutOut { told: false } }
     }
 
-    /// A node as its durable state left it. `recovered` is where its log ends. Volatile state starts empty: that is what
-    /// a crash is.
+    /// Recovers a node from its durable state. `recovered` is the end of its log. All volatile state starts empty, as
+    /// after a crash.
     ///
     /// # Panics
-    /// When the durable state holds no identity: such a disk is empty, and the host knows whether to found.
+    /// If the durable state has no identity. Such a disk is empty, and the host must decide whether to bootstrap or
+    /// join.
     pub fn recover(config: Config, seed: u64, durable: &DurableState, recovered: LogPosition) -> Self {
         Self::named(config, seed, durable, recovered)
     }
 
     fn named(config: Config, seed: u64, durable: &DurableState, recovered: LogPosition) -> Self {
-        let record = durable.identity.as_ref().expect("a named node has an identity");
+        let record = durable.identity.as_ref().expect("the durable state must contain an identity");
         let founding = record.founding.clone();
-        assert!(record.stage != IdentityStage::Founding || founding.names(record.me), "founders are named");
+        assert!(
+            record.stage != IdentityStage::Founding || founding.names(record.me),
+            "a bootstrap member must be listed in the bootstrap configuration"
+        );
         let (boot, counters_from) = (Boot(durable.boot.0 + 1), config.counters_from);
         let is_new = durable.boot == Boot(counters_from);
         let incarnation = record.incarnation;
-        // What boots have written that never counted is no promise, so peers need not remember it.
+        // Boots that never served acknowledged nothing, so peers need not track their writes.
         let position = if durable.lineage.is_over() { recovered } else { durable.lineage.since };
         let fingerprint = founding.fingerprint();
         let mut cluster = ClusterState::recover(founding, durable.cluster.clone());
@@ -139,7 +143,7 @@ impl Node {
             rng: stream(seed, incarnation.0, boot.0),
             stores_issued: counters_from,
             store_bytes_waiting: 0,
-            // The seed is the same for all members, and not known outside.
+            // The hash seed is the same on all members and unknown outside the cluster.
             hashes: Hashes::new(fingerprint, is_new),
             clearing: None,
             lost: BTreeMap::new(),
@@ -201,12 +205,12 @@ impl Node {
         }
     }
 
-    /// Takes one input at time `now` and appends what must happen next to `effects`.
+    /// Handles one input at time `now` and appends the resulting effects to `effects`.
     ///
     /// # Panics
-    /// When monotonic time runs backwards, or when an invariant of the node is broken: then going on would do harm.
+    /// If monotonic time goes backwards or an invariant of the node is violated, since continuing would be unsafe.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        assert!(now.monotonic >= self.now, "monotonic time never runs backwards");
+        assert!(now.monotonic >= self.now, "monotonic time must not go backwards");
         self.now = now.monotonic;
         match &mut self.role {
             Role::Named(named) => named.handle(now, input, effects),
@@ -214,7 +218,7 @@ impl Node {
         }
     }
 
-    /// When the host should next pass [`Input::Tick`]; earlier or extra ticks are harmless.
+    /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
             Role::Named(named) => named.shared.timers.next_deadline(),
@@ -222,12 +226,11 @@ impl Node {
         }
     }
 
-    /// Checks everything that must be true between two inputs. What costs the same however much is going on is checked
-    /// after every input anyway; this also looks at every open request and peer, so a host calls it as often as it can
-    /// afford.
+    /// Checks all invariants that hold between inputs. Constant-time checks already run after every input; this one
+    /// also visits every open request and peer, so a host should call it as often as it can afford.
     ///
     /// # Panics
-    /// When something is not true.
+    /// If an invariant is violated.
     pub fn check_invariants(&self) {
         if let Role::Named(named) = &self.role {
             named.protocols.coordinator.scan(&named.shared);
@@ -237,7 +240,7 @@ impl Node {
         }
     }
 
-    /// What this node may do.
+    /// Returns the node's membership status, which determines whether it may serve.
     pub fn standing(&self) -> Standing {
         match &self.role {
             Role::Named(named) => named.protocols.identity.standing(),
@@ -245,7 +248,7 @@ impl Node {
         }
     }
 
-    /// Whether no change has let this node in yet.
+    /// Returns whether this node is still waiting for a committed change to admit it.
     pub fn asks_in(&self) -> bool {
         match &self.role {
             Role::Named(named) => named.protocols.identity.asks_in(),
@@ -253,7 +256,7 @@ impl Node {
         }
     }
 
-    /// Whom the founding of this node waits for: every member must have remembered it once.
+    /// Returns the members that have not yet durably recorded this node. Its bootstrap completes when there are none.
     pub fn awaited(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Named(named) => named.protocols.identity.awaited(&named.shared),
@@ -261,7 +264,7 @@ impl Node {
         }
     }
 
-    /// The life and boot that this node speaks as; `None` for a node without identity.
+    /// Returns the incarnation and boot that this node sends in its messages, or `None` if it has no identity.
     pub fn sender(&self) -> Option<Sender> {
         match &self.role {
             Role::Named(named) => Some(named.shared.sender),
@@ -269,7 +272,8 @@ impl Node {
         }
     }
 
-    /// What this node acts under: members, homes, epochs; `None` for a node that is shut out.
+    /// Returns the cluster metadata in effect on this node (members, replica sets, epochs), or `None` if it has no
+    /// identity.
     pub fn cluster(&self) -> Option<&ClusterState> {
         match &self.role {
             Role::Named(named) => Some(&named.shared.cluster),
@@ -277,7 +281,7 @@ impl Node {
         }
     }
 
-    /// Who leads the configuration log, as far as this node knows, and since which election.
+    /// Returns the current Raft term and leader, as far as this node knows.
     pub fn leader(&self) -> (Term, Option<NodeId>) {
         match &self.role {
             Role::Named(named) => named.protocols.config_log.leader(&named.shared),
@@ -285,7 +289,7 @@ impl Node {
         }
     }
 
-    /// The last entry that this node has of the configuration log, decided or not; `None` for a node that is shut out.
+    /// Returns the id of this node's last Raft log entry, committed or not, or `None` if it has no identity.
     pub fn last_entry(&self) -> Option<EntryId> {
         match &self.role {
             Role::Named(named) => Some(named.protocols.config_log.last_entry()),
@@ -293,7 +297,7 @@ impl Node {
         }
     }
 
-    /// Whether this node leads the configuration log and others could: see [`Input::HandOver`].
+    /// Returns whether this node is the Raft leader and another voter could take over. See [`Input::HandOver`].
     pub fn leads_others(&self) -> bool {
         match &self.role {
             Role::Named(named) => named.protocols.config_log.leads_others(&named.shared),
@@ -301,8 +305,8 @@ impl Node {
         }
     }
 
-    /// Members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's, or that run release
-    /// 0.1.0. No read lease is granted to such a member, or to any member while it is a voter.
+    /// Returns the members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's, or that
+    /// run release 0.1.0. No read lease is granted to such a member, or to any member while it is a voter.
     pub fn members_with_other_lease_settings(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Named(named) => {
@@ -312,7 +316,7 @@ impl Node {
         }
     }
 
-    /// The largest stamp that this node's clock has shown, for oracles and metrics.
+    /// Returns the highest timestamp that this node's HLC has reached, for oracles and metrics.
     pub fn clock(&self) -> Option<Hlc> {
         match &self.role {
             Role::Named(named) => Some(named.shared.stamps.clock()),
@@ -320,25 +324,28 @@ impl Node {
         }
     }
 
-    /// From now on so many bytes of writes may wait here: see [`Config::waiting_bytes_max`], whose range it keeps.
+    /// Changes [`Config::waiting_bytes_max`] at run time. The value must be in that setting's range.
     pub fn set_waiting_bytes_max(&mut self, bytes_max: usize) {
-        assert!((1..=1 << 40).contains(&bytes_max), "the host has checked its configuration");
+        assert!(
+            (1..=1 << 40).contains(&bytes_max),
+            "`waiting_bytes_max` must be 1 byte to 1 TiB; the host validates it"
+        );
         if let Role::Named(named) = &mut self.role {
             named.shared.config.waiting_bytes_max = bytes_max;
         }
     }
 
-    /// Whether a host that can hold its clients back should bring more writes: long before anybody is answered
-    /// `Overloaded` for [`Config::waiting_bytes_max`].
+    /// Returns whether a host that can apply backpressure should submit more writes. It turns false well before
+    /// [`Config::waiting_bytes_max`] causes `Overloaded` replies.
     pub fn has_room(&self) -> bool {
         match &self.role {
             Role::Named(named) => named.protocols.coordinator.load(&named.shared).has_room(&named.shared.config),
-            // They are refused at once.
+            // Requests are rejected immediately, so none accumulate.
             Role::ShutOut { .. } => true,
         }
     }
 
-    /// Homes that have missed something which this node keeps for them, and of how many partitions.
+    /// Returns the replicas that this node holds hints for, each with its number of affected partitions.
     pub fn hints(&self) -> BTreeMap<NodeId, usize> {
         match &self.role {
             Role::Named(named) => named.protocols.hints.waiting(),
@@ -346,7 +353,7 @@ impl Node {
         }
     }
 
-    /// Bytes of what is kept for them, and since when the one waits that has waited longest.
+    /// Returns the bytes used by hints, and the start time of the oldest backlog.
     pub fn hint_room(&self) -> (usize, Option<Hlc>) {
         match &self.role {
             Role::Named(named) => named.protocols.hints.room(),
@@ -354,7 +361,7 @@ impl Node {
         }
     }
 
-    /// Partitions whose copy here does not count yet: it was lost, and is being brought back.
+    /// Returns the number of partitions whose local replica is out of sync and being rebuilt.
     pub fn refilling(&self) -> usize {
         match &self.role {
             Role::Named(named) => named.protocols.refill.len() + named.protocols.chain.out(),
@@ -362,16 +369,17 @@ impl Node {
         }
     }
 
-    /// Partitions of which this disk had lost something when it was opened, and which it still refuses.
+    /// Returns the partitions that had lost rows when the disk was opened, and whose loss has not been written off yet.
     pub fn lost(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         let named = if let Role::Named(named) = &self.role { Some(named) } else { None };
         named.into_iter().flat_map(|named| named.shared.lost.keys().copied())
     }
 
-    /// The changes that a scan of this node's stored rows of a partition would miss: chain updates that are still in the
-    /// chain's log. Each key maps to whether it exists. Call it before the scan, since updates move to the rows at any time.
+    /// Returns the changes that a scan of this node's stored rows of a partition would miss: chain updates that are
+    /// still in the chain's log. Each key maps to whether it exists. Call it before the scan, since updates move to the
+    /// rows at any time.
     ///
-    /// `None` unless this node holds an in-sync replica of the partition.
+    /// Returns `None` unless this node holds an in-sync replica of the partition.
     pub fn unapplied_keys(&self, group: GroupId, partition: PartitionId) -> Option<BTreeMap<Key, bool>> {
         let Role::Named(named) = &self.role else { return None };
         let (shared, place) = (&named.shared, (group, partition));
@@ -390,7 +398,8 @@ impl Node {
         }
     }
 
-    /// Homes with which this node was found to hold the same of everything, and when that was.
+    /// Returns the peers that anti-entropy found to be fully in sync with this node, each with the time of that
+    /// comparison.
     pub fn equal(&self) -> BTreeMap<NodeId, Instant> {
         match &self.role {
             Role::Named(named) => named.protocols.repair.equal().clone(),
@@ -398,8 +407,8 @@ impl Node {
         }
     }
 
-    /// What this node says that it holds of a partition, and what these rows of it come to; absent while that is not settled.
-    /// For whoever knows the disk.
+    /// Returns a partition's in-memory Merkle root and the root recomputed from `rows`, for callers that can read the
+    /// disk. Returns `None` while the root is incomplete or a write is in flight.
     pub fn sums<'a>(
         &self,
         place: (GroupId, PartitionId),
@@ -407,7 +416,7 @@ impl Node {
     ) -> Option<(u64, u64)> {
         let Role::Named(named) = &self.role else { return None };
         let hashes = &named.shared.hashes;
-        // Chains compare nothing.
+        // Chain partitions have no Merkle hashes.
         if named.shared.cluster.is_chain(place.0) {
             return None;
         }
@@ -415,8 +424,8 @@ impl Node {
         Some((root, rows.fold(0, |sum, (key, value)| sum ^ hashes.number(key, value).1)))
     }
 
-    /// Whether some home may yet turn out to have missed a write that was answered here, or what a chain has ordered is not among
-    /// the data yet.
+    /// Returns whether background work remains for acknowledged writes: a replica may still turn out to have missed
+    /// one, or a chain update has not been applied to the data rows yet.
     pub fn is_trailing(&self) -> bool {
         match &self.role {
             Role::Named(named) => named.protocols.coordinator.is_trailing() || named.protocols.chain.is_settling(),
@@ -424,7 +433,7 @@ impl Node {
         }
     }
 
-    /// Client requests that this node works on.
+    /// Returns the number of client requests in progress.
     pub fn in_flight(&self) -> usize {
         match &self.role {
             Role::Named(named) => named.protocols.coordinator.len() + named.protocols.chain.open_requests(),
@@ -433,7 +442,8 @@ impl Node {
     }
 }
 
-/// A generator of its own for each life and boot, so that a recovered node does not redraw its past.
+/// Returns a separate RNG stream for each incarnation and boot, so that a recovered node does not repeat earlier random
+/// values.
 fn stream(seed: u64, incarnation: u64, boot: u64) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(incarnation ^ boot.rotate_left(32));
@@ -459,11 +469,12 @@ impl Named {
         let concerns_identity = Identity::is_concerned_by(&input);
         let cx = &mut Context { now, shared, lease_guard, effects };
         protocols.on_input(cx, input);
-        // What we said to ourselves is heard before the input ends.
+        // Handle messages to this node itself within the same input.
         while let Some(said) = cx.shared.to_self.pop_front() {
             protocols.on_said(cx, said);
         }
-        // In a large cluster its tables are the largest part of a node, and no other input changes what it asserts.
+        // The identity tables are the largest part of a node in a big cluster, and no other input affects their
+        // invariants.
         if concerns_identity {
             protocols.identity.invariants(shared);
         }

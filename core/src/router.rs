@@ -1,6 +1,7 @@
-//! Routes each input to the protocol it belongs to, and decides nothing.
+//! Routes each input to the protocol that handles it.
 //!
-//! This is the only wiring between protocols: what one must tell another is its return value, passed on here.
+//! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
+//! passes it on.
 
 use crate::cluster::{Change, ClusterState};
 use crate::io::input::Input;
@@ -24,7 +25,7 @@ use crate::state::context::{Context, ToSelf};
 use crate::types::id::{EntryId, Epoch, NodeId, Owner, StoreToken, Term};
 use serde::{Deserialize, Serialize};
 
-/// Every protocol of a node: one more is a field here, and an arm wherever something can be meant for it.
+/// All protocols of a node. A new protocol needs a field here and an arm in each match that can address it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Protocols {
     pub(crate) identity: Identity,
@@ -70,14 +71,16 @@ impl Protocols {
                 }
             }
             Input::Stored { token, outcome, synced } => {
-                // Before it counts a node promises nothing. What it writes until then may be lost, and no peer has to remember it.
+                // Advertise the durable log position only as a full member. Earlier writes acknowledge nothing and may
+                // be lost.
                 if self.identity.standing() == Standing::Member {
                     cx.synced(synced);
                 }
                 cx.shared.hashes.ended(token, &outcome);
                 self.on_stored(cx, token, outcome);
             }
-            // Who is silent is asked less; what is enough is judged by answers and deadlines alone.
+            // Reachability only affects which peers are contacted. Quorums are decided by responses and deadlines
+            // alone.
             Input::PeerLost { peer } => {
                 cx.shared.liveness.lost(peer);
                 self.coordinator.on_peer_lost(cx, peer);
@@ -114,7 +117,7 @@ impl Protocols {
                 self.config_log.propose(cx, change);
             }
             (Standing::Returning, Change::Alone(voter)) => self.identity.force_return(cx, *voter),
-            // Only a member proposes. The caller sees that nothing changed and asks again.
+            // Only a member proposes. The caller sees that nothing changed and retries.
             _ => {}
         }
     }
@@ -124,7 +127,7 @@ impl Protocols {
             Body::Identity(message) => {
                 let (_, read) = sender;
                 if self.identity.on_message(cx, from, sender, message) {
-                    // More than one message holds may have been decided since the founding.
+                    // The changes committed since bootstrap may not fit in one message.
                     self.config_log.on_fetch(cx, from, read.max(ClusterState::FOUNDED));
                 }
             }
@@ -161,7 +164,7 @@ impl Protocols {
         }
     }
 
-    /// What was decided is made durable, and then acted by.
+    /// Passes committed Raft entries and snapshots on to be persisted and applied.
     fn act_by_changes(&mut self, cx: &mut Context<'_>) {
         if let Some((read, rows)) = self.config_log.take_state() {
             self.configuration.catch_up(cx, read, rows);
@@ -216,7 +219,7 @@ impl Protocols {
             Owner::Vacate => self.vacate.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
             Owner::Losses => self.losses.on_stored(cx, token, &outcome),
-            Owner::Host => unreachable!("the host keeps what it has asked for itself"),
+            Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
             Owner::Stamps => {
                 let lease = cx.lease_ended(&outcome);
                 self.coordinator.on_stamps(cx, lease);

@@ -1,4 +1,4 @@
-//! What one reading of each clock costs, in nanoseconds: `cargo run --release --example clock_cost`.
+//! Measures the cost of reading each clock, in nanoseconds: `cargo run --release --example clock_cost`.
 
 use std::hint::black_box;
 use std::time::{Instant, SystemTime};
@@ -11,7 +11,7 @@ fn main() {
     let boot = if cfg!(target_os = "linux") { ClockId::Boottime } else { ClockId::Monotonic };
     measure("boot-time clock", || clock_gettime(boot).tv_nsec as u64);
     measure("monotonic clock", || clock_gettime(ClockId::Monotonic).tv_nsec as u64);
-    measure("calendar", || SystemTime::now().elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64));
+    measure("wall clock", || SystemTime::now().elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64));
 }
 
 fn measure(name: &str, read: impl Fn() -> u64) {
@@ -20,5 +20,5 @@ fn measure(name: &str, read: impl Fn() -> u64) {
         black_box(read());
     }
     let nanos = begun.elapsed().as_nanos() as f64 / f64::from(READINGS);
-    println!("{name:16} {nanos:6.1} ns a reading");
+    println!("{name:16} {nanos:6.1} ns per read");
 }

@@ -1,10 +1,10 @@
-//! How much the log costs above the sync that it cannot avoid.
+//! Measures the overhead of the write-ahead log over a bare sync.
 //!
 //! `cargo run --release -p quorate-runtime --example wal_speed [DIRECTORY] [ROUNDS]`
 //!
-//! Rounds take turns, so that a disk that slows down slows all cases alike: a bare write and `fdatasync` of 4 KiB into
-//! a preallocated file, the same into a growing file, one record of 100 bytes through the log, and 64 such records in
-//! one batch. Then the processor's share of the log alone, and how fast a log is read back.
+//! There are four cases: a bare 4 KiB write and `fdatasync` into a preallocated file, the same into a growing file, one
+//! 100-byte record through the log, and 64 such records in one batch. They are interleaved, so that a slowdown of the
+//! disk affects all of them equally. The benchmark then measures the log's CPU cost alone, and its recovery speed.
 
 use quorate_core::types::id::LogPosition;
 use std::fs::{File, OpenOptions};
@@ -41,7 +41,7 @@ fn measure(directory: &Path, rounds: usize) -> Outcome<()> {
     let mut many = Logged::open(&directory.join("many"))?;
     let mut times = [const { Vec::new() }; 4];
     for round in 0..rounds + 1 {
-        // The first round warms up.
+        // The first round is a warm-up.
         let mut take = |case: usize, time: Duration| {
             if round > 0 {
                 times[case].push(time);
@@ -61,7 +61,7 @@ fn measure(directory: &Path, rounds: usize) -> Outcome<()> {
         }
     }
     let names = ["4 KiB, preallocated", "log, batch of 1", "log, batch of 64", "4 KiB, growing file"];
-    println!("{:<22} {:>9} {:>9} {:>9} {:>12}", "synced each time", "p50 us", "p90 us", "p99 us", "records/s");
+    println!("{:<22} {:>9} {:>9} {:>9} {:>12}", "one sync per write", "p50 us", "p90 us", "p99 us", "records/s");
     for (at, (name, times)) in names.iter().zip(&mut times).enumerate() {
         times.sort_unstable();
         let micros = |per_mille: usize| times[times.len() * per_mille / 1_000].as_secs_f64() * 1e6;
@@ -104,7 +104,7 @@ impl RawFile {
     }
 }
 
-/// A log on files.
+/// A write-ahead log on real files.
 struct Logged {
     disk: FileDisk,
     log: Log,
@@ -115,12 +115,12 @@ impl Logged {
         let mut disk = FileDisk::open(path)?;
         let (log, _) = Log::open(&mut disk, Options::default(), LogPosition::ZERO, &mut |_| ())?;
         let mut logged = Self { disk, log };
-        // The first batch makes the segment.
+        // The first batch creates the segment.
         logged.commit(1)?;
         Ok(logged)
     }
 
-    /// One batch, from the first append to the acknowledgement.
+    /// Times one batch, from the first append to the acknowledgement.
     fn commit(&mut self, records: usize) -> Outcome<Duration> {
         let value = Bytes::from_static(&[42; RECORD_BYTES]);
         let begun = Instant::now();
@@ -144,7 +144,7 @@ impl Logged {
     }
 }
 
-/// Append and seal, with nothing written.
+/// Measures the CPU cost of appending and sealing, without any I/O.
 fn processor_share(path: &Path) -> Outcome<()> {
     let mut log = Logged::open(path)?.log;
     let value = Bytes::from_static(&[42; RECORD_BYTES]);
@@ -158,11 +158,11 @@ fn processor_share(path: &Path) -> Outcome<()> {
         let _ = log.committed(batch.id(), Ok(()));
     }
     let nanos = begun.elapsed().as_nanos() / (64 * batches);
-    println!("append and seal, batches of 64, nothing written: {nanos} ns per record");
+    println!("append and seal, batches of 64, no I/O: {nanos} ns per record");
     Ok(())
 }
 
-/// A million records, written in large batches and read back.
+/// Writes a million records in large batches, and times their recovery.
 fn reopen(path: &Path) -> Outcome<()> {
     let mut logged = Logged::open(path)?;
     let value = Bytes::from_static(&[42; RECORD_BYTES]);

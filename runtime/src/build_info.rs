@@ -1,9 +1,9 @@
 //! The commit of this build, as set by the build script.
 
-/// The commit this was built from, or `unknown`.
+/// The commit of this build, or `unknown`.
 pub(crate) const COMMIT: &str = env!("QUORATE_COMMIT");
 
-/// The commit as headlines show it.
+/// Returns the abbreviated commit hash.
 pub(crate) fn short_commit() -> &'static str {
     COMMIT.get(..7).unwrap_or(COMMIT)
 }

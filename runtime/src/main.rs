@@ -1,5 +1,7 @@
-//! `quorate`: the front door. One binary, two halves that never mix: `sim`, `replay`, `trace` and `check` work offline;
-//! `serve`, `get`, `put`, `del`, `bench` and `demo` are the real store. This is the only place that knows all rooms.
+//! The `quorate` binary.
+//!
+//! It has two independent groups of commands. `sim`, `replay`, `trace` and `check` work offline; `serve`, `get`, `put`,
+//! `del`, `bench` and `demo` run or use the real store. Only this binary depends on both groups.
 
 #[cfg(feature = "store")]
 mod bench;
@@ -17,14 +19,14 @@ use cli::console::{Console, Globals};
 use cli::exit::{Ended, Exit, Failure};
 use cli::files::Files;
 
-/// A distributed key-value store whose whole protocol is a value you feed: simulate it, serve it, judge it, replay it
+/// A distributed key-value store with a deterministic simulator, trace replay and a history checker
 #[derive(Parser, Debug)]
 #[command(
     name = "quorate",
     version = cli::version::LINE,
     disable_help_subcommand = true,
     arg_required_else_help = true,
-    after_help = "Exit codes: quorate help exit-codes. Words: quorate help terms"
+    after_help = "For exit codes, run: quorate help exit-codes. For a glossary, run: quorate help terms"
 )]
 struct Cli {
     #[command(flatten)]
@@ -74,7 +76,7 @@ fn main() -> ExitCode {
     let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
         Ok(parsed) => parsed,
         Err(error) => {
-            // Help and version are results; a reader that has gone is nobody's failure.
+            // Help and version output are not errors, and neither is a reader that has closed the pipe.
             let _ = error.print();
             return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
         }

@@ -1,4 +1,4 @@
-//! Who may know whom: the table of the workspace's crates, compared with what cargo and the sources say.
+//! Dependency rules of the workspace's crates, checked against cargo metadata and the source text.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
-/// Each crate of ours: which others of ours it may depend on, and what it must not name in its sources.
+/// For each crate: its name, its directory, the workspace crates it may depend on, and the strings forbidden in its
+/// sources.
 const CRATES: [(&str, &str, &[&str], &[&str]); 8] = [
     ("quorate-core", "core", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
@@ -46,12 +47,12 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 8] = [
     ),
 ];
 
-/// What core may stand on: nothing that reads a clock, draws entropy or touches the system.
+/// External crates that core may depend on. None of them may read a clock, use entropy or call the operating system.
 const CORE_LIBRARIES: [&str; 9] =
     ["bytes", "crc32c", "postcard", "prost", "rand_chacha", "rand_core", "serde", "slab", "xxhash-rust"];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package lies in a workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside a workspace").to_owned()
 }
 
 fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
@@ -69,10 +70,12 @@ fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
     files
 }
 
-/// The code of a file, without comments and without its tests at the end.
+/// Returns the source text without comments and without the trailing test module.
 fn code(text: &str) -> String {
-    let text = text.split("#[cfg(test)]\nmod tests {").next().expect("there is always a first part");
-    text.lines().map(|line| line.split("//").next().expect("a first part").to_owned() + "\n").collect()
+    let text = text.split("#[cfg(test)]\nmod tests {").next().expect("split yields at least one part");
+    text.lines()
+        .map(|line| line.split("//").next().expect("split yields at least one part").to_owned() + "\n")
+        .collect()
 }
 
 #[test]
@@ -80,16 +83,25 @@ fn each_crate_depends_only_on_what_the_table_allows() {
     let metadata = MetadataCommand::new().no_deps().manifest_path(root().join("Cargo.toml")).exec().unwrap();
     let ours: BTreeSet<&str> = CRATES.iter().map(|(name, ..)| *name).collect();
     let found: BTreeSet<&str> = metadata.packages.iter().map(|package| package.name.as_str()).collect();
-    assert_eq!(found, ours, "the workspace has exactly these crates");
+    assert_eq!(found, ours, "the workspace must contain exactly the crates in the table");
     for package in &metadata.packages {
         let (_, _, allowed, _) = CRATES.iter().find(|(name, ..)| *name == package.name.as_str()).unwrap();
         let normal = package.dependencies.iter().filter(|dependency| dependency.kind == DependencyKind::Normal);
         for dependency in normal.clone().filter(|dependency| ours.contains(dependency.name.as_str())) {
-            assert!(allowed.contains(&dependency.name.as_str()), "{} knows {}", package.name, dependency.name);
+            assert!(
+                allowed.contains(&dependency.name.as_str()),
+                "{} must not depend on {}",
+                package.name,
+                dependency.name
+            );
         }
         if package.name.as_str() == "quorate-core" {
             for dependency in normal {
-                assert!(CORE_LIBRARIES.contains(&dependency.name.as_str()), "core stands on {}", dependency.name);
+                assert!(
+                    CORE_LIBRARIES.contains(&dependency.name.as_str()),
+                    "core must not depend on {}",
+                    dependency.name
+                );
             }
         }
     }
@@ -111,7 +123,7 @@ fn no_crate_names_what_it_must_not_know() {
         for (file, text) in sources(&root().join(folder).join("src")) {
             let code = code(&text);
             for word in forbidden.iter().filter(|word| code.contains(**word)) {
-                wrong.push(format!("{name}: {} names {word}", file.display()));
+                wrong.push(format!("{name}: {} contains the forbidden string {word}", file.display()));
             }
         }
     }
@@ -126,7 +138,7 @@ fn core_is_free_of_std_and_nobody_is_unsafe() {
     assert!(workspace.contains("unsafe_code = \"forbid\""));
     for (name, folder, ..) in CRATES {
         let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();
-        assert!(manifest.contains("[lints]\nworkspace = true"), "{name} keeps the workspace's lints");
+        assert!(manifest.contains("[lints]\nworkspace = true"), "{name} must inherit the workspace lints");
     }
 }
 
@@ -134,6 +146,6 @@ fn core_is_free_of_std_and_nobody_is_unsafe() {
 fn threads_of_the_simulator_stay_outside_a_run() {
     for (file, text) in sources(&root().join("sim/src")) {
         let is_sweep = file.file_name().is_some_and(|name| name == "runner.rs");
-        assert!(is_sweep || !code(&text).contains("std::thread"), "{} uses threads", file.display());
+        assert!(is_sweep || !code(&text).contains("std::thread"), "{} must not use threads", file.display());
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate check` as its users meet it: levels, several files, dumps, export, streams, and what it says of each.
+//! End-to-end tests of `quorate check`: consistency levels, multiple files, replica dumps, export and streaming.
 
 use std::path::Path;
 
@@ -68,11 +68,11 @@ fn each_line_ends_with_its_code_and_says_why() {
         ("backwards.jsonl --level eventual", 0, "OK"),
         ("stale.jsonl --level eventual --dump dump.jsonl", 0, "replicas agree since 0.00003s after the last write"),
         ("stale.jsonl --level eventual --dump split.jsonl", 1, "n1 holds 2, n2 holds 1"),
-        ("ok.jsonl --dump split.jsonl --conflicts siblings", 1, "replicas do not hold what they should"),
+        ("ok.jsonl --dump split.jsonl --conflicts siblings", 1, "the final replica state is incorrect"),
         ("ok.jsonl --dump broken.jsonl", 2, "broken.jsonl: line 1"),
         ("ok.jsonl --dump nowhere.jsonl", 74, "nowhere.jsonl"),
         ("-", 1, "FAIL  -: 1 of 1 keys"),
-        ("- -", 2, "stdin can be read once"),
+        ("- -", 2, "stdin (-) can be given only once"),
         ("ok.jsonl stale.jsonl", 1, "OK  ok.jsonl"),
         ("ok.jsonl broken.jsonl", 2, "broken.jsonl: line 1"),
         ("ok.jsonl nowhere.jsonl", 74, "nowhere.jsonl"),
@@ -81,7 +81,7 @@ fn each_line_ends_with_its_code_and_says_why() {
         ("ok.jsonl stale.jsonl --dump dump.jsonl", 2, "belong to one history"),
         ("events.jsonl --stream", 0, "OK  events.jsonl"),
         ("stale-events.jsonl --stream", 1, "began on line 3"),
-        ("ok.jsonl --stream", 2, "judged by events"),
+        ("ok.jsonl --stream", 2, "must consist of events"),
         ("events.jsonl --stream --verify", 2, "--verify"),
         ("ok.jsonl --export-edn no/such/folder/x.edn", 74, "x.edn"),
         ("ok.jsonl --from csv", 2, "line 1"),
@@ -92,7 +92,7 @@ fn each_line_ends_with_its_code_and_says_why() {
         ("test", 0, "history.edn of the folder"),
         ("test --nil absent", 1, "1 processes have names"),
         ("test --nil absent --order times", 0, "linearizable"),
-        ("test --keys tuples", 2, "line 3: the value is no [k v] tuple"),
+        ("test --keys tuples", 2, "line 3: the value is not a [k v] tuple"),
         ("test --nil perhaps", 2, "perhaps"),
         ("events.jsonl --stream --order times", 2, "--order"),
     ] {
@@ -116,7 +116,7 @@ fn json_holds_what_a_picture_needs() {
     assert_eq!(stale["history"].as_array().unwrap().len(), 3);
     assert_eq!(ok["each_key"][0]["witness"], serde_json::json!([0, 1, 2]));
     let (_, stdout, _) = check(folder.path(), "stale.jsonl broken.jsonl --dump dump.jsonl --format jsonl");
-    assert_eq!(stdout, "", "one dump belongs to one history");
+    assert_eq!(stdout, "", "--dump with more than one history must produce no output");
     let (_, stdout, _) = check(folder.path(), "stale.jsonl --dump split.jsonl --format jsonl");
     let object: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(object["end"]["verdict"], "violation");

@@ -1,4 +1,4 @@
-//! A run walked through from the command line: stopped, saved, gone on with, branched, explained.
+//! End-to-end tests of the time-travel debugger: stopping, saving, resuming, branching and explaining a simulated run.
 
 use std::io::Write;
 use std::path::Path;
@@ -12,14 +12,14 @@ fn command(folder: &Path, arguments: &[&str]) -> std::process::Command {
     command
 }
 
-/// Runs and returns code, stdout and stderr.
+/// Runs `quorate` and returns the exit code, stdout and stderr.
 fn run(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
     let output = command(folder, arguments).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// The same, with commands on stdin.
+/// Like `run`, but writes `commands` to stdin.
 fn walk(folder: &Path, arguments: &[&str], commands: &str) -> (i32, String, String) {
     let mut command = command(folder, arguments);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -29,22 +29,22 @@ fn walk(folder: &Path, arguments: &[&str], commands: &str) -> (i32, String, Stri
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// The digests that a text names, in order.
+/// Returns the digests that appear in `text`, in order.
 fn digests(text: &str) -> Vec<&str> {
     text.split("q:").skip(1).map(|rest| &rest[..16]).collect()
 }
 
-/// A seed of a scenario that fails on purpose, as decimal text.
+/// Returns a failing seed of the `unsafe-quorum` scenario, as text.
 fn failing(folder: &Path) -> String {
     let line = ["sim", "--scenario", "unsafe-quorum", "--seeds", "0..60", "--format", "jsonl", "-q", "--shrink", "0s"];
     let (code, stdout, _) = run(folder, &line);
     assert_eq!(code, 1);
-    let failed = stdout.lines().find(|line| line.contains("\"violation\"")).expect("it fails soon");
+    let failed = stdout.lines().find(|line| line.contains("\"violation\"")).expect("at least one of the seeds fails");
     let seed = failed.split("\"seed\":\"").nth(1).unwrap().split('"').next().unwrap();
     seed.to_string()
 }
 
-/// The trace in which a delete reaches two of three homes, and a read has to write it back.
+/// A trace in which a delete reaches two of three replicas, so a read has to write it back.
 const TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/read-writes-back.trace.jsonl");
 
 #[test]
@@ -73,23 +73,27 @@ fn a_run_is_told_event_by_event() {
     assert!(lines(&followed) < lines(&whole) / 4, "{followed}");
     assert!(lines(&told(&["--kind", "Store", "--to", "1.2s"])) <= 2);
     assert!(told(&["--node", "n2", "--from", "1.1s"]).lines().next().unwrap().contains("s  "));
-    assert_eq!(told(&["--key", "lww/k"]), "", "another key");
+    assert_eq!(told(&["--key", "lww/k"]), "", "a filter on another key must match no events");
     for line in told(&["--format", "jsonl"]).lines() {
         assert!(line.starts_with('{') && line.contains("\"at_us\":") && line.ends_with('}'), "{line}");
     }
-    // One document, however many events, and none where the verdict is the document.
+    // JSON output is one document for any number of events. `replay` prints only the verdict document, without events.
     for more in [&["--format", "json"][..], &["--format", "json", "--key", "nobody's"]] {
-        let document: serde_json::Value = serde_json::from_str(&told(more)).expect("one document");
+        let document: serde_json::Value =
+            serde_json::from_str(&told(more)).expect("the output is a single JSON document");
         assert_eq!(document["events"].as_array().unwrap().is_empty(), more.len() > 2);
     }
     let (_, verdict, _) = run(folder.path(), &["replay", TRACE, "-v", "--format", "json"]);
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&verdict).expect("one document")["verdict"], "ok");
-    // A read says what it was answered.
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&verdict).expect("the output is a single JSON document")["verdict"],
+        "ok"
+    );
+    // The event log shows the reply to each read.
     for words in [" answers v", " answers ClockDoubted ahead_micros"] {
         let tells = |seed: u32| run(folder.path(), &["replay", &seed.to_string(), "-v"]).1.contains(words);
         assert!((0..100).any(tells), "{words}");
     }
-    // A replay that says more tells the same.
+    // A verbose replay prints the same events.
     let (_, replayed, _) = run(folder.path(), &["replay", TRACE, "-v"]);
     assert!(replayed.starts_with(&whole) && replayed.contains("ok, "), "{replayed}");
     let commands = "until 1012500us\nshow key lww/k0\nuntil 1012990us\nstep\nchanges\nshow key lww\n";
@@ -99,7 +103,7 @@ fn a_run_is_told_event_by_event() {
         "{walked}"
     );
     assert!(walked.contains("n1 holds nothing\n") && walked.contains("on its way"), "{walked}");
-    assert!(complaint.contains("no operation of this run has that key"), "{complaint}");
+    assert!(complaint.contains("no operation in this run uses that key"), "{complaint}");
 }
 
 #[test]
@@ -118,18 +122,18 @@ fn a_run_is_walked_through_forward_and_back_by_commands_from_a_pipe() {
         stdout.lines().filter(|line| line.starts_with(&head)).collect()
     };
     assert_eq!(at(100).len(), 3, "{stdout}");
-    assert!(at(100).iter().all(|line| *line == at(100)[0]), "back is where it was: {stdout}");
+    assert!(at(100).iter().all(|line| *line == at(100)[0]), "stepping back must restore the same state: {stdout}");
     let step = |step: u64| -> Vec<&str> {
         stdout.lines().filter(|line| line.trim_start().starts_with(&format!("{step}  "))).collect()
     };
     assert_eq!(step(103).len(), 2);
-    assert_eq!(step(103)[0], step(103)[1], "the same events again");
+    assert_eq!(step(103)[0], step(103)[1], "stepping forward again must repeat the same events");
     assert!(stdout.contains("break 1: event=deliver & node=n2"), "{stdout}");
-    let stop = stdout.lines().find(|line| line.starts_with("stop ")).expect("it stops");
+    let stop = stdout.lines().find(|line| line.starts_with("stop ")).expect("the run stops at the breakpoint");
     assert!(stop.contains(">n2/") && stop.contains("arrives"), "{stop}");
     assert!(stdout.contains("== n2 after event"), "{stdout}");
     assert!(stdout.contains("the run is over") && stdout.contains("\nok  "), "{stdout}");
-    // What it ends with is what a plain replay ends with.
+    // The session ends with the same digest as a non-interactive replay.
     let (_, whole, _) = run(folder.path(), &["replay", "7"]);
     let end = stdout.lines().rfind(|line| line.starts_with("after event")).unwrap();
     assert_eq!(digests(end), digests(&whole));
@@ -143,12 +147,12 @@ fn a_run_stops_where_it_is_told_to_and_goes_on_from_its_snapshot() {
         let (code, early, stderr) =
             run(folder.path(), &[&["replay", "9", "--save-snapshot", "a.snap"], until].concat());
         assert_eq!(code, 0, "{early}{stderr}");
-        assert!(early.contains("not judged: it was stopped early") && early.contains("next "), "{early}");
+        assert!(early.contains("not checked: the run was stopped early") && early.contains("next "), "{early}");
         assert_eq!(early.starts_with("stop "), until[0] == "--break", "{early}");
         let (code, rest, _) = run(folder.path(), &["replay", "a.snap"]);
         assert_eq!((code, &rest), (0, &whole), "{until:?}");
         let (code, same, _) = run(folder.path(), &["trace", "diff", "a.snap", "a.snap"]);
-        assert_eq!((code, same.as_str()), (0, "OK  the two runs are one\n"));
+        assert_eq!((code, same.as_str()), (0, "OK  the two runs are identical\n"));
     }
     let bytes = std::fs::read(folder.path().join("a.snap")).unwrap();
     std::fs::write(folder.path().join("short.snap"), &bytes[..bytes.len() / 2]).unwrap();
@@ -193,7 +197,7 @@ fn a_failure_is_explained_and_its_other_futures_are_run() {
     assert!(!ops.is_empty());
     let (code, _, stderr) = run(folder.path(), &["trace", "why", "1", "--scenario", "quiet"]);
     assert_eq!(code, 4, "{stderr}");
-    // At its last event the run fails whatever the dice say; at its first one other futures exist.
+    // Branches from the last event fail for every seed. Branches from the first event can have other outcomes.
     let events = object["events"].as_u64().unwrap();
     let last = format!("s.trace.jsonl@{}", events - 1);
     let (code, futures, stderr) = run(folder.path(), &["sim", "branch", &last]);
@@ -220,8 +224,8 @@ fn a_failure_is_explained_and_its_other_futures_are_run() {
 fn two_processes_are_walked_side_by_side_to_where_they_part() {
     let folder = TempDir::new().unwrap();
     let (code, same, _) = run(folder.path(), &["trace", "diff", "7", "7", "--apart"]);
-    assert_eq!((code, same.as_str()), (0, "OK  the two runs are one\n"));
-    // Two moments of one run are as different as two runs.
+    assert_eq!((code, same.as_str()), (0, "OK  the two runs are identical\n"));
+    // Snapshots of one run at different events are compared like two different runs.
     run(folder.path(), &["replay", "7", "--until", "200", "--save-snapshot", "a.snap"]);
     run(folder.path(), &["replay", "7", "--until", "203", "--save-snapshot", "b.snap"]);
     let (code, parted, _) = run(folder.path(), &["trace", "diff", "a.snap", "b.snap", "--apart"]);

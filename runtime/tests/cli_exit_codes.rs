@@ -1,4 +1,4 @@
-//! How the process ends, case by case: the table of `quorate help exit-codes`, kept.
+//! Checks that commands exit with the codes documented in `quorate help exit-codes`.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ fn quorate(folder: &Path) -> Command {
     command
 }
 
-/// Runs in a folder of its own and returns code, stdout and stderr.
+/// Runs `quorate` in `folder` and returns the exit code, stdout and stderr.
 fn run(folder: &Path, line: &str) -> (i32, String, String) {
     let output = quorate(folder).args(line.split_whitespace()).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -29,7 +29,7 @@ fn folder() -> TempDir {
     write("ok.jsonl", OK);
     write("stale.jsonl", &OK.replace(r#""k":"k","v":"1","inv":20"#, r#""k":"k","v":null,"inv":20"#));
     write("broken.jsonl", &OK.replace("\"inv\":20", "\"inv\":\"soon\""));
-    // Every value is written twice, so that only a search can tell, and it may look at nothing.
+    // Written values repeat, so only a search can decide this history. The test gives the search too little memory.
     let writes =
         (0..24).map(|at| format!(r#"{{"p":"c{at}","f":"put","k":"k","v":"{}","inv":0,"ret":100,"r":"ok"}}"#, at % 2));
     let reads =
@@ -75,9 +75,12 @@ fn commands_end_as_the_table_says() {
     ] {
         let (ended, stdout, stderr) = run(folder.path(), line);
         assert_eq!(ended, code, "quorate {line}\n{stdout}\n{stderr}");
-        assert!(code == 0 || !stderr.is_empty() || !stdout.is_empty(), "quorate {line} says why");
+        assert!(code == 0 || !stderr.is_empty() || !stdout.is_empty(), "quorate {line} must explain its failure");
         let reasons = |line: &str| line.matches("(os error").count();
-        assert!(stderr.lines().all(|line| reasons(line) <= 1), "quorate {line} says why once:\n{stderr}");
+        assert!(
+            stderr.lines().all(|line| reasons(line) <= 1),
+            "quorate {line} must print the OS error only once:\n{stderr}"
+        );
     }
 }
 
@@ -101,7 +104,8 @@ fn the_table_that_is_printed_has_every_code() {
     }
 }
 
-/// A failing sweep, the replay line that it prints, and what becomes of the trace when it is tampered with.
+/// Runs a failing sweep and the replay command that it prints, then checks the exit codes for modified copies of the
+/// trace.
 #[test]
 fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
     let folder = folder();
@@ -109,7 +113,8 @@ fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
     let (code, stdout, _) = run(folder.path(), line);
     assert_eq!(code, 1, "{stdout}");
     let field = |name: &str| {
-        let line = stdout.lines().find(|line| line.trim_start().starts_with(name)).expect("the block has this line");
+        let line =
+            stdout.lines().find(|line| line.trim_start().starts_with(name)).expect("the failure report has this field");
         line.trim_start()[name.len()..].trim().to_string()
     };
     let (replay, digest) = (field("replay"), field("digest"));
@@ -121,11 +126,11 @@ fn a_failing_seed_is_written_down_and_its_replay_line_fails_the_same_way() {
     std::fs::create_dir(folder.path().join("traces")).unwrap();
     let kept = folder.path().join("traces/kept.trace.jsonl");
     for (title, text, check_code, replay_code) in [
-        ("as it was", trace.clone(), 0, 1),
-        ("another verdict is expected", trace.replace(r#""verdict":"violation""#, r#""verdict":"ok""#), 1, 1),
-        ("another digest was recorded", trace.replace(digest.as_str(), "q:0000000000000001"), 5, 5),
-        ("a later format", trace.replace(r#""quorate_trace":1"#, r#""quorate_trace":2"#), 6, 6),
-        ("no trace at all", "{}\n".to_string(), 2, 2),
+        ("unmodified", trace.clone(), 0, 1),
+        ("different expected verdict", trace.replace(r#""verdict":"violation""#, r#""verdict":"ok""#), 1, 1),
+        ("different recorded digest", trace.replace(digest.as_str(), "q:0000000000000001"), 5, 5),
+        ("newer format version", trace.replace(r#""quorate_trace":1"#, r#""quorate_trace":2"#), 6, 6),
+        ("not a trace", "{}\n".to_string(), 2, 2),
     ] {
         std::fs::write(&kept, &text).unwrap();
         let (code, stdout, stderr) = run(folder.path(), "trace check-all traces");
@@ -163,7 +168,7 @@ fn an_interrupted_sweep_says_what_it_found() {
         .stderr(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    // Until it has begun, nothing listens to signals; its first line comes after that.
+    // The signal handler is installed before the first line of output, so wait for that line.
     let mut first = [0];
     std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut first).unwrap();
     let killed = std::process::Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
@@ -180,7 +185,7 @@ mod clients {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    /// Answers one connection with these bytes, whatever it asks.
+    /// Starts a server that replies to one connection with `answer`, regardless of the request. Returns its address.
     fn answering(answer: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -208,7 +213,7 @@ mod clients {
             ("get k", b"-NOAUTH Authentication required.\r\n", 77, ""),
             ("get k", b"-LEVEL 9 copies were asked for\r\n", 2, ""),
             ("put k v", OPEN, 75, ""),
-            // The connection ends without an answer: nobody knows.
+            // The connection closes without a reply, so the outcome is indeterminate.
             ("put k v", b"", 75, ""),
             ("del k", VALUE, 0, "q1a\n"),
         ] {
@@ -253,7 +258,7 @@ mod clients {
         assert_eq!(code, 0);
         std::fs::write(folder.path().join("quorate.toml"), &stdout).unwrap();
         let (code, _, stderr) = run(folder.path(), "serve --print-config");
-        assert_eq!(code, 0, "the example can be read back: {stderr}");
+        assert_eq!(code, 0, "the example configuration must be valid: {stderr}");
     }
 }
 

@@ -1,9 +1,9 @@
-//! The help of every command, as a snapshot: what users read changes only on purpose.
+//! Snapshot tests of every command's `--help` text, so that it never changes by accident.
 #![cfg(feature = "store")]
 
 use assert_cmd::Command;
 
-/// Every command there is.
+/// All commands and subcommands.
 const COMMANDS: [&str; 43] = [
     "",
     "sim",
@@ -71,11 +71,11 @@ fn no_command_is_missing_from_the_table() {
         let text = help(command);
         let Some((_, listed)) = text.split_once("Commands:\n") else { continue };
         for line in listed.lines().take_while(|line| !line.is_empty()) {
-            // What does not fit on one line goes on further to the right.
+            // Skip continuation lines, which are indented further.
             let Some(below) = line.strip_prefix("  ").filter(|rest| !rest.starts_with(' ')) else { continue };
             let below = below.split_whitespace().next().unwrap();
             let path = format!("{command} {below}");
-            assert!(COMMANDS.contains(&path.trim()), "{path} is not in the table");
+            assert!(COMMANDS.contains(&path.trim()), "{path} is missing from COMMANDS");
         }
     }
 }

@@ -61,7 +61,7 @@ impl Folder {
     }
 }
 
-/// Every entry below a folder, with its bytes if it is a regular file.
+/// Returns every entry under `folder`, with its contents if it is a regular file.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
@@ -125,7 +125,7 @@ fn input_inside_a_folder_argument_is_protected() {
     folder.write("corpus/deep/t.trace.jsonl", TRACE);
     folder.assert_refused("check store -o store/latest/history.jsonl");
     folder.assert_refused("trace check-all corpus -o corpus/deep/t.trace.jsonl");
-    // Other files in those folders are ordinary outputs, also when they exist.
+    // Other files in those directories are valid outputs, even if they already exist.
     for _ in 0..2 {
         folder.assert_exit("check store -o store/latest/result.txt", 0);
         folder.assert_exit("trace check-all corpus -o corpus/result.txt", 0);
@@ -181,7 +181,7 @@ fn interactive_save_does_not_overwrite_an_input() {
     for victim in ["t.trace.jsonl", "commands"] {
         folder.write("commands", &format!("save {victim}\n"));
         let stdin = fs::File::open(folder.path("commands")).unwrap();
-        // Like every refused interactive command, it does not change the exit code.
+        // As with any rejected interactive command, the exit code does not change.
         folder.assert_nothing_written(folder.command("replay t.trace.jsonl --interactive").stdin(stdin), 0);
     }
 }
@@ -204,7 +204,7 @@ fn devices_and_pipes_can_be_used_more_than_once() {
 fn store_commands_protect_secrets_and_histories() {
     let folder = Folder::new();
     folder.write("secret", "correct horse\n");
-    // The commands must refuse before they connect, so nothing serves this port.
+    // The commands must fail before they connect, so the listener never accepts.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     for line in [

@@ -1,7 +1,7 @@
-//! Traces, snapshots and node recordings written by released binaries open in this build.
+//! Checks that this build can open traces, snapshots and node recordings written by released binaries.
 //!
-//! `recordings/write` made the files. The protocol may have changed since, so no test expects a recorded digest, verdict
-//! or effect from today's run.
+//! `recordings/write` generated the files. The protocol may have changed since, so no test expects the current build to
+//! reproduce a recorded digest, verdict or effect.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -46,7 +46,7 @@ impl Release {
         String::from_utf8(self.bytes(name)).unwrap()
     }
 
-    /// The event and the digest that the release printed when it saved a snapshot.
+    /// Returns the event number and digest that the release printed when it saved `snapshot`.
     fn position(&self, snapshot: &str) -> (u64, u64) {
         let position = &json(&self.text("snapshots.json"))[snapshot];
         (position["event"].as_u64().unwrap(), u64::from_str_radix(position["digest"].as_str().unwrap(), 16).unwrap())
@@ -92,7 +92,7 @@ fn released_snapshots_give_their_event_and_digest() {
         let release = Release::unpack(commit);
         for name in SNAPSHOTS {
             let (session, rerun) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
-            let rerun = rerun.expect("another build wrote it");
+            let rerun = rerun.expect("the snapshot was written by another build");
             assert_eq!((rerun.saved_events, rerun.saved_digest), release.position(name), "{commit}/{name}");
             assert_eq!(rerun.is_identical, (session.events(), session.digest()) == release.position(name));
             assert_eq!(session.plan().ops.len(), 150, "{commit}/{name}");
@@ -126,7 +126,7 @@ fn released_snapshots_can_be_branched_compared_and_saved_again() {
         release.run("replay early.snap --until 73 --save-snapshot new.snap", &[0]);
         for flags in ["", " --apart"] {
             let (compared, stderr) = release.run(&format!("trace diff early.snap new.snap{flags}"), &[0]);
-            assert_eq!(compared, "OK  the two runs are one\n");
+            assert_eq!(compared, "OK  the two runs are identical\n");
             assert_eq!(stderr.matches("re-ran its plan").count(), 1, "{commit}: {stderr}");
         }
     }
@@ -169,7 +169,7 @@ fn released_node_recordings_replay_or_name_the_build_that_they_need() {
         };
         assert!(said.contains(&expected), "{commit}/{name}: {said}");
 
-        // A trace in the same folder may come to another verdict today.
+        // A trace in the same directory may have a different verdict in this build.
         let (checked, _) = release.run("trace check-all .", &[0, 1]);
         assert!(checked.contains(&format!("OK  ./{name}  of other sources")), "{commit}: {checked}");
     }

@@ -1,4 +1,4 @@
-//! Sweeps as machines use them: shards, reports, annotations, interruptions.
+//! End-to-end tests of sweeps as CI runs them: sharding, reports, GitHub annotations and interruption.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ fn code(command: &mut Command) -> i32 {
     command.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap().code().unwrap()
 }
 
-/// The reports of a folder, as bytes.
+/// Returns the contents of the report files in `folder`.
 fn reports(folder: &Path) -> Vec<Vec<u8>> {
     ["report.json", "junit.xml", "summary.md"].map(|name| std::fs::read(folder.join(name)).unwrap()).into()
 }
@@ -31,7 +31,7 @@ fn eight_shards_merged_are_the_sweep_that_was_not_split_byte_for_byte() {
     let folder = TempDir::new().unwrap();
     let path = folder.path();
     assert_eq!(code(quorate(path).args(SWEEP).args(["--out", "whole", "-j", "1"])), 1);
-    // GNU parallel where it is installed, as the manual says; otherwise one after the other.
+    // Use GNU parallel if it is installed, as the manual recommends. Otherwise run the shards sequentially.
     let line = format!("{} {} --shard {{}}/8 --out part{{}} -j 2", env!("CARGO_BIN_EXE_quorate"), SWEEP.join(" "));
     let parallel = Command::new("parallel")
         .args(["-j", "2", &line, ":::", "0", "1", "2", "3", "4", "5", "6", "7"])
@@ -46,14 +46,14 @@ fn eight_shards_merged_are_the_sweep_that_was_not_split_byte_for_byte() {
         }
     }
     let parts: Vec<String> = (0..8).map(|part| format!("part{part}")).collect();
-    assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "few"]).args(&parts[..7])), 3, "one is missing");
+    assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "few"]).args(&parts[..7])), 3, "one shard is missing");
     let twice = parts.iter().rev().chain(&parts[2..3]);
     assert_eq!(code(quorate(path).args(["sim", "merge", "-o", "merged"]).args(twice)), 1);
     let (whole, merged) = (reports(&path.join("whole")), reports(&path.join("merged")));
     assert!(whole == merged, "{}", String::from_utf8_lossy(&merged[0]));
     let lines = |name: &str| std::fs::read_to_string(path.join(name).join("failures.txt")).unwrap().lines().count();
     assert_eq!(lines("whole"), lines("merged"));
-    // Another sweep's shard does not fit.
+    // A shard from a different sweep is rejected.
     assert_eq!(
         code(quorate(path).args([
             "sim",
@@ -106,7 +106,7 @@ fn on_github_a_failure_is_an_annotation_and_the_step_has_a_summary() {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     let stderr = String::from_utf8(output.stderr).unwrap();
-    let line = stderr.lines().find(|line| line.starts_with("::error ")).expect("an annotation");
+    let line = stderr.lines().find(|line| line.starts_with("::error ")).expect("stderr contains an error annotation");
     assert!(line.contains("file=o/") && line.contains("replay: quorate replay o/"), "{line}");
     let summary = std::fs::read_to_string(summary).unwrap();
     assert!(summary.starts_with("### quorate sim: **1 violations**"), "{summary}");
@@ -118,7 +118,7 @@ fn an_interrupted_sweep_leaves_a_partial_report() {
     let mut command = quorate(folder.path());
     command.args(["sim", "--seeds", "0..100000000", "--scenario", "quiet", "--report", "json,junit", "--out", "o"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    // Until it has begun, nothing listens to signals; its first line comes after that.
+    // The signal handler is installed before the first line of output, so wait for that line.
     let mut first = [0];
     std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut first).unwrap();
     std::thread::sleep(std::time::Duration::from_millis(300));

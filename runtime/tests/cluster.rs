@@ -1,4 +1,5 @@
-//! Three real processes on loopback: real sockets, real disks in a temporary directory, real kills.
+//! Cluster tests with three server processes on loopback, using real sockets, real files in a temporary directory and
+//! real kills.
 #![cfg(feature = "store")]
 
 mod cluster_support;
@@ -9,8 +10,9 @@ use std::time::Duration;
 
 #[test]
 fn a_write_on_one_node_is_read_on_the_others_and_survives_kills() {
-    // A register, a chain that loses its head, its middle and its tail one after the other, and a key whose later write
-    // wins only as long as clocks and stamps keep the order of time: on one machine they must.
+    // Three kinds of key: a linearizable register; a chain, which loses its head, middle and tail in turn; and an LWW
+    // key. The later LWW write wins only if clocks and timestamps preserve real-time order, which they must on one
+    // machine.
     for key in ["lin:k", "cas:k", "k"] {
         survives_kills(key);
     }
@@ -29,7 +31,7 @@ fn survives_kills(key: &str) {
         assert_eq!(cluster.client((victim + 2) % 3).ask(&["GET", key]), Reply::bulk(&value));
         cluster.restart(victim);
         cluster.wait_for(victim, PATIENCE, &["GET", key], &Reply::bulk(&value));
-        // Whoever was left out of a chain joins it again before the next one goes.
+        // Wait until a node that was removed from a chain has rejoined it before killing the next one.
         cluster.wait_until_it_says(alive, &["INFO", "quorate"], &["cluster_state:ok"]);
     }
     for node in 0..3 {
@@ -48,15 +50,17 @@ fn writers_who_do_not_know_of_each_other_both_keep_their_value_until_somebody_me
         assert_eq!(cluster.client(node).ask(&["SET", "sib:cart", value]), Reply::status("OK"));
     }
     let read = |cluster: &Cluster, node| {
-        let Reply::Array(fields) = cluster.client(node).ask(&["Q.GET", "sib:cart", "META"]) else { panic!("a map") };
-        let Reply::Array(mut values) = fields[1].clone() else { panic!("a list") };
+        let Reply::Array(fields) = cluster.client(node).ask(&["Q.GET", "sib:cart", "META"]) else {
+            panic!("expected a map")
+        };
+        let Reply::Array(mut values) = fields[1].clone() else { panic!("expected a list of values") };
         values.sort_by_key(|value| format!("{value:?}"));
-        let Reply::Bulk(token) = fields[5].clone() else { panic!("a token") };
+        let Reply::Bulk(token) = fields[5].clone() else { panic!("expected a context token") };
         (values, token)
     };
     let both = vec![Reply::bulk("apple"), Reply::bulk("pear")];
     assert_eq!(read(&cluster, 2).0, both);
-    // All of them from their disks.
+    // Restart all nodes, so that the siblings must come from disk.
     for node in 0..3 {
         cluster.kill(node);
     }
@@ -71,7 +75,7 @@ fn writers_who_do_not_know_of_each_other_both_keep_their_value_until_somebody_me
     assert!(!merged.is_error(), "{merged:?}");
     assert_eq!(read(&cluster, 0).0, [Reply::bulk("apple, pear")]);
     let other_key = cluster.client(1).ask(&["Q.PUT", "sib:other", "x", "CTX", &token]);
-    assert!(other_key.is_error(), "a token is good for its key: {other_key:?}");
+    assert!(other_key.is_error(), "a context token must be valid only for its own key: {other_key:?}");
 }
 
 #[test]
@@ -85,7 +89,10 @@ fn whoever_asks_learns_when_every_home_holds_a_key() {
     assert_eq!(client.ask(&["Q.MISSED", "k"]), Reply::Array(Vec::new()));
     cluster.kill(2);
     client.ask(&["SET", "k", "w"]);
-    assert!(client.ask(&["Q.WAITSYNC", "k", "300"]).is_error(), "one of three homes is away");
+    assert!(
+        client.ask(&["Q.WAITSYNC", "k", "300"]).is_error(),
+        "Q.WAITSYNC must fail while one of three replicas is down"
+    );
     assert!(client.ask(&["Q.WAITSYNC", "k", "soon"]).is_error());
 }
 
@@ -113,15 +120,15 @@ fn a_client_that_asks_and_does_not_read_costs_bounded_memory() {
     let before = cluster.memory(0);
     let mut lazy = cluster.client(0);
     (0..ASKED).for_each(|_| lazy.say(&["GET", "large"]));
-    // Others are served meanwhile, and the node keeps no more than its limits for one connection allow.
+    // Other clients are served meanwhile, and the node buffers no more than its per-connection limits allow.
     for at in 0..50 {
         assert_eq!(cluster.client(0).ask(&["SET", &format!("k{at}"), "v"]), Reply::status("OK"));
         std::thread::sleep(Duration::from_millis(20));
     }
     let grown = cluster.memory(0).saturating_sub(before);
-    assert!(grown < 100 << 20, "{} MiB for answers that nobody takes", grown >> 20);
-    // It was slowed down, not cut off: what it asked for is there when it reads at last.
-    (0..ASKED).for_each(|at| assert!(lazy.hear() == Reply::bulk(&large), "answer {at}"));
+    assert!(grown < 100 << 20, "memory grew by {} MiB for unread replies", grown >> 20);
+    // The client was throttled, not disconnected: all replies arrive once it starts reading.
+    (0..ASKED).for_each(|at| assert!(lazy.hear() == Reply::bulk(&large), "wrong reply to request {at}"));
 }
 
 #[test]
@@ -131,7 +138,7 @@ fn what_no_peer_sends_closes_that_connection_and_harms_nothing_else() {
     for (name, bytes, why) in peer_talk(&cluster) {
         assert!(cluster.peer_hangs_up(1, &bytes), "{name}: the connection must be closed");
         cluster.wait_for_log(1, why);
-        assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "{name}: the node must go on");
+        assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "{name}: the node must keep serving");
     }
 }
 
@@ -144,17 +151,17 @@ fn a_node_that_lost_its_disk_stays_out_and_one_founded_anew_is_refused() {
     cluster.bootstrap = false;
     cluster.restart(2);
     let out = cluster.client(2).ask(&["GET", "k"]);
-    assert!(out.is_error(), "a blank node answers no request: {out:?}");
-    assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "its peers go on");
+    assert!(out.is_error(), "a node that lost its disk must not serve requests: {out:?}");
+    assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "the other nodes must keep serving");
     cluster.kill(2);
     cluster.wipe(2);
     cluster.bootstrap = true;
     cluster.restart(2);
     std::thread::sleep(Duration::from_millis(1_500));
     let out = cluster.client(2).ask(&["GET", "k"]);
-    assert!(out.is_error(), "its peers remember another life of it: {out:?}");
-    assert!(cluster.log(2).contains("founded anew"), "the log says why:\n{}", cluster.log(2));
-    assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "its peers go on");
+    assert!(out.is_error(), "the node must be fenced, because its peers know an earlier incarnation: {out:?}");
+    assert!(cluster.log(2).contains("founded anew"), "the log must give the reason:\n{}", cluster.log(2));
+    assert_eq!(cluster.client(1).ask(&["GET", "k"]), Reply::bulk("v"), "the other nodes must keep serving");
 }
 
 #[test]
@@ -164,9 +171,9 @@ fn a_stopped_node_answers_what_it_took_and_leaves_nothing_to_replay() {
     (0..500).for_each(|at| client.say(&["SET", &format!("k{at}"), "v"]));
     assert_eq!(client.hear(), Reply::status("OK"));
     cluster.terminate(0);
-    // What was read before the stop is answered; then the connection closes.
+    // Requests read before the shutdown are answered; then the connection closes.
     let answered = 1 + (1..500).take_while(|_| client.try_hear() == Some(Reply::status("OK"))).count();
-    assert!(cluster.wait_exit(0).success(), "an orderly stop is a success: {}", cluster.log(0));
+    assert!(cluster.wait_exit(0).success(), "a graceful shutdown must exit successfully: {}", cluster.log(0));
     cluster.restart(0);
     assert!(cluster.log(0).contains("replayed 0"), "{}", cluster.log(0));
     cluster.wait_for(0, PATIENCE, &["GET", &format!("k{}", answered - 1)], &Reply::bulk("v"));
@@ -177,7 +184,7 @@ fn a_data_directory_in_use_or_of_another_node_is_refused_by_name() {
     let mut cluster = Cluster::start(3);
     let message = cluster.run_beside(0, 0);
     assert!(message.contains("in use by another process"), "{message}");
-    // Whatever path leads there, and whatever a cleaner has deleted in it.
+    // The directory stays locked when it is reached through a symlink, and when its lock file has been deleted.
     std::fs::remove_file(cluster.directory(0).join("log/LOCK")).unwrap();
     std::os::unix::fs::symlink(cluster.directory(0), cluster.directory(7)).unwrap();
     for path in [0, 7] {
@@ -186,7 +193,7 @@ fn a_data_directory_in_use_or_of_another_node_is_refused_by_name() {
     }
     let until = std::time::Instant::now() + Duration::from_secs(60);
     while !cluster.directory(1).join("tree.ledger").exists() {
-        assert!(std::time::Instant::now() < until, "it must write down who it is");
+        assert!(std::time::Instant::now() < until, "the node must persist its identity");
         std::thread::sleep(Duration::from_millis(10));
     }
     cluster.kill(1);
@@ -199,14 +206,14 @@ fn a_data_directory_in_use_or_of_another_node_is_refused_by_name() {
     std::fs::remove_dir_all(cluster.directory(1).join("log")).unwrap();
     cluster.restart(1);
     cluster.wait_for_log(1, "acknowledged state is lost");
-    assert!(cluster.client(1).ask(&["GET", "k"]).is_error(), "it is shut out");
+    assert!(cluster.client(1).ask(&["GET", "k"]).is_error(), "a node that lost its WAL must be fenced");
 }
 
 #[test]
 fn a_node_whose_directory_is_taken_away_ends_by_name() {
     let mut cluster = Cluster::start(3);
     let [deleted, moved, exchanged] = [0, 1, 2].map(|node| cluster.directory(node));
-    // The node that lives there may make another file meanwhile.
+    // The running node may create a new file during the deletion.
     while deleted.exists() {
         let _ = std::fs::remove_dir_all(&deleted);
     }
@@ -227,7 +234,10 @@ fn without_a_log_nothing_survives_and_the_cluster_says_so() {
     cluster.kill(1);
     cluster.restart(1);
     std::thread::sleep(Duration::from_millis(1_500));
-    assert!(cluster.client(1).ask(&["GET", "k"]).is_error(), "it forgot its identity with its data");
+    assert!(
+        cluster.client(1).ask(&["GET", "k"]).is_error(),
+        "an in-memory node loses its identity on restart and must not serve"
+    );
     assert_eq!(cluster.client(2).ask(&["GET", "k"]), Reply::bulk("v"));
 }
 
@@ -236,7 +246,8 @@ fn a_stopped_member_is_noticed_and_named_until_it_speaks_again() {
     let cluster = Cluster::start(3);
     let says = |wanted: &[&str]| cluster.wait_until_it_says(0, &["INFO", "quorate"], wanted);
     says(&["cluster_state:ok", "members_reachable:3", "member_n2:state=up,"]);
-    // The kernel of a stopped process goes on acknowledging, so nothing but silence tells.
+    // The kernel still acknowledges TCP segments for a stopped process, so only the lack of messages reveals the
+    // failure.
     cluster.signal(1, "-STOP");
     says(&["cluster_state:degraded", "members_unreachable:n2 (silent)\r", "members_reachable:2"]);
     cluster.wait_for_log(0, "cannot reach n2 (silent); every partition has its quorum");
@@ -244,7 +255,7 @@ fn a_stopped_member_is_noticed_and_named_until_it_speaks_again() {
     says(&["cluster_state:fail", "members_unreachable:n2 (silent), n3 (silent)\r"]);
     cluster.wait_until_it_says(0, &["CLUSTER", "INFO"], &["cluster_state:fail", "cluster_slots_ok:0\r"]);
     cluster.wait_for_log(0, "64 of 64 partitions have no quorum");
-    // Most requests are not sent at all: they end long before their time does, and say that nothing was done.
+    // Most requests are never sent: they fail well before their timeout and report that they had no effect.
     let refused = "have 1 need 2 (cannot reach n2 (silent), n3 (silent); nothing was done)";
     for key in ["k", "lin:k"] {
         let mut probe = cluster.client(0);
@@ -255,7 +266,7 @@ fn a_stopped_member_is_noticed_and_named_until_it_speaks_again() {
     says(&["cluster_state:degraded", "member_n2:state=up,"]);
     cluster.signal(2, "-CONT");
     says(&["cluster_state:ok", "members_unreachable:\r"]);
-    cluster.wait_for_log(0, "every member can be reached again");
+    cluster.wait_for_log(0, "all members are reachable again");
 }
 
 #[test]
@@ -274,19 +285,19 @@ fn a_first_start_names_whom_it_waits_for() {
 #[test]
 fn a_node_of_another_cluster_is_named_once_on_both_sides() {
     let cluster = Cluster::start(3);
-    // n1 calls n2 again and again, and is told who answers; n2 says who calls.
+    // n1 keeps reconnecting to n2 and logs the identity of the peer that answers; n2 logs the identity of the caller.
     let stranger = cluster.run_as_other_cluster(0);
     stranger.wait_for_log("n2 of cluster \"test\" answered: the peer belongs to");
     cluster.wait_for_log(1, "n1 of cluster \"elsewhere\" called: the peer belongs to");
     cluster.wait_for_log(2, "n1 of cluster \"elsewhere\" called: the peer belongs to");
-    // It calls at least once a second.
+    // The foreign node reconnects at least once a second.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(cluster.log(1).matches("elsewhere").count(), 1, "{}", cluster.log(1));
     assert_eq!(stranger.log().matches("n2 of cluster").count(), 1, "{}", stranger.log());
-    assert_eq!(cluster.client(1).ask(&["SET", "k", "v"]), Reply::status("OK"), "and nobody is harmed");
+    assert_eq!(cluster.client(1).ask(&["SET", "k", "v"]), Reply::status("OK"), "the cluster must keep serving");
 }
 
-/// One calendar is an hour off for a while: whatever its node acknowledges is read by everybody.
+/// One node's wall clock is temporarily off by an hour. Every acknowledged write must be readable on all nodes.
 #[test]
 fn a_clock_that_is_wrong_loses_no_write_and_is_named() {
     let Some(cluster) = Cluster::start_with_calendars(3) else { return eprintln!("skipped: no libfaketime") };
@@ -309,7 +320,11 @@ fn a_clock_that_is_wrong_loses_no_write_and_is_named() {
             let expected = if via == 0 { "before" } else { "during" };
             (0..3).for_each(|node| assert_eq!(cluster.client(node).ask(&["GET", key]), Reply::bulk(expected), "{key}"));
         }
-        assert_eq!(cluster.client(0).ask(&["SET", "lin:k", "v"]), Reply::status("OK"), "registers need no calendar");
+        assert_eq!(
+            cluster.client(0).ask(&["SET", "lin:k", "v"]),
+            Reply::status("OK"),
+            "linearizable registers must not depend on the wall clock"
+        );
         cluster.set_calendar(0, 0);
         cluster.wait_for(0, PATIENCE, &["SET", "k0", "after"], &Reply::status("OK"));
         cluster.wait_until_it_says(0, &["INFO", "quorate"], &["cluster_state:ok", "clock_state:ok"]);
@@ -317,7 +332,8 @@ fn a_clock_that_is_wrong_loses_no_write_and_is_named() {
     }
 }
 
-/// Two of three calendars are wrong together, so nobody doubts them, and what they stamp lies an hour ahead.
+/// Two of three wall clocks are wrong by the same amount, so they pass the skew check and assign timestamps an hour
+/// ahead.
 #[test]
 fn what_a_majority_of_wrong_clocks_has_written_can_be_replaced() {
     let Some(cluster) = Cluster::start_with_calendars(3) else { return eprintln!("skipped: no libfaketime") };
@@ -329,7 +345,8 @@ fn what_a_majority_of_wrong_clocks_has_written_can_be_replaced() {
     }
     [0, 1].into_iter().for_each(|node| cluster.set_calendar(node, 0));
     for (at, key) in keys.iter().enumerate() {
-        // The first of them may find out, and says so; it is never called done and lost.
+        // The first write may discover the future timestamp and return an error. A write is never acknowledged and then
+        // lost.
         let via = at % 3;
         cluster.wait_for(via, PATIENCE, &["SET", key, "after"], &Reply::status("OK"));
         (0..3).for_each(|node| assert_eq!(cluster.client(node).ask(&["GET", key]), Reply::bulk("after"), "{key}"));
@@ -344,9 +361,9 @@ fn delete_for_good(cluster: &Cluster, keys: &[String]) {
     }
 }
 
-/// Not a test: what the child processes run.
+/// Not a test: the entry point of the child processes.
 #[test]
-#[ignore = "run by the other tests, in processes of their own"]
+#[ignore = "started as a child process by the other tests"]
 fn one_node() {
     cluster_support::serve_as_told();
 }

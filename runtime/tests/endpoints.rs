@@ -1,5 +1,5 @@
-//! What stands around a node, tried on the real binary: who reads its log, which signals reach it, what clients say
-//! before they are hung up on. One process a case, alone in its cluster.
+//! Tests of the server's process-level interfaces on the real binary: log output, signals, connection shutdown and the
+//! HTTP API. Each test runs a single-node cluster.
 #![cfg(all(feature = "store", unix))]
 
 use std::fs::File;
@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// What a pipe holds.
+/// Capacity of a pipe.
 const PIPE_BYTES: usize = 64 << 10;
-/// For anything that must happen at last.
+/// Timeout for anything that must eventually happen.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Server {
@@ -23,7 +23,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts a node and waits until it has stored something. `redirections` are those of a shell.
+    /// Starts a node and waits until it accepts a write. `redirections` uses shell syntax.
     fn start(redirections: &str, stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -44,20 +44,22 @@ impl Server {
             .spawn()
             .unwrap();
         let mut server = Self { process, folder, client, peer, admin };
-        server.wait_until("it serves", |server| server.try_ask(b"SET a 1\r\n").is_ok_and(|answer| answer == "+OK\r\n"));
+        server.wait_until("the node serves requests", |server| {
+            server.try_ask(b"SET a 1\r\n").is_ok_and(|answer| answer == "+OK\r\n")
+        });
         server
     }
 
     fn wait_until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
         let until = Instant::now() + PATIENCE;
         while !is_so(self) {
-            assert_eq!(self.process.try_wait().unwrap(), None, "it ended before {what}");
-            assert!(Instant::now() < until, "in vain: {what}");
+            assert_eq!(self.process.try_wait().unwrap(), None, "the process exited before {what}");
+            assert!(Instant::now() < until, "timed out waiting until {what}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// Says it, and takes what comes first.
+    /// Sends `request` on a new connection and returns the result of the first read.
     fn try_ask(&self, request: &[u8]) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.client))?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -67,12 +69,12 @@ impl Server {
         Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
     }
 
-    /// Makes the node log so many lines: nobody greets a peer like this.
+    /// Makes the node log `lines` lines, by sending that many invalid handshakes to its peer port.
     fn provoke(&self, lines: usize) {
         for _ in 0..lines {
             let mut stream = TcpStream::connect(("127.0.0.1", self.peer)).unwrap();
             stream.write_all(&[b'x'; 140]).unwrap();
-            // Closed, or reset, once the line is logged.
+            // The node closes or resets the connection once the line is logged.
             let _ = stream.read(&mut [0; 16]);
         }
     }
@@ -90,7 +92,7 @@ impl Server {
         std::fs::read_to_string(self.log_path()).is_ok_and(|log| log.contains(words))
     }
 
-    /// A figure of `/metrics`.
+    /// Returns the value of the metric `name` from `/metrics`.
     fn metric(&self, name: &str) -> f64 {
         let mut stream = TcpStream::connect(("127.0.0.1", self.admin)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -109,7 +111,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -117,13 +119,13 @@ impl Drop for Server {
 
 #[test]
 fn whoever_reads_the_log_can_neither_end_nor_hold_up_a_node() {
-    // Readers that go away.
+    // The readers of stdout and stderr go away.
     let ((out, to_out), (err, to_err)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
     let mut server = Server::start("", to_out, to_err);
     drop((out, err));
     server.provoke(5);
     server.serves_on();
-    // Streams that are closed from the start, and a full disk: each loses every line.
+    // Streams that are closed from the start, then a full disk. In both cases every log line is lost.
     let mut server = Server::start(">&- 2>&-", Stdio::null(), Stdio::null());
     server.provoke(5);
     server.serves_on();
@@ -132,7 +134,9 @@ fn whoever_reads_the_log_can_neither_end_nor_hold_up_a_node() {
         let mut server = Server::start("", full(), full());
         server.provoke(5);
         server.serves_on();
-        server.wait_until("the lines are counted", |server| server.metric("quorate_log_lines_lost_total") >= 1.0);
+        server.wait_until("the lost log lines are counted", |server| {
+            server.metric("quorate_log_lines_lost_total") >= 1.0
+        });
     }
 }
 
@@ -147,7 +151,7 @@ fn a_reader_that_stops_reading_holds_up_nobody_not_even_the_end() {
     assert_eq!(server.process.wait().unwrap().code(), Some(143));
     let mut heard = Vec::new();
     log.read_to_end(&mut heard).unwrap();
-    assert_eq!(heard.len(), PIPE_BYTES, "it was full all the time");
+    assert_eq!(heard.len(), PIPE_BYTES, "the pipe must have stayed full throughout");
 }
 
 #[test]
@@ -156,18 +160,18 @@ fn signals_end_a_node_in_order_reload_it_or_mean_nothing() {
     for signal in ["PIPE", "USR1", "USR2", "ALRM", "VTALRM", "PROF", "XFSZ", "XCPU", "IO"] {
         server.signal(signal);
     }
-    server.wait_until("the log says so", |server| server.logged("means nothing"));
+    server.wait_until("the ignored signal is logged", |server| server.logged("means nothing"));
     let path = server.folder.path().join("quorate.toml");
     let before = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 0\n")).unwrap();
     server.signal("HUP");
-    server.wait_until("the mistake is named", |server| server.logged("the old one stays: limits.max_clients"));
+    server.wait_until("the invalid setting is logged", |server| server.logged("the old one stays: limits.max_clients"));
     std::fs::write(&path, format!("{before}[limits]\nmax_clients = 1\n[storage]\nmemtable = \"32MiB\"\n")).unwrap();
     server.signal("HUP");
-    server.wait_until("it is read", |server| server.logged("needs a restart: storage.memtable"));
+    server.wait_until("the configuration is reloaded", |server| server.logged("needs a restart: storage.memtable"));
     assert!(server.logged("changed: limits.max_clients"));
     let held = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
-    server.wait_until("one client is the most", |server| {
+    server.wait_until("the limit of one client applies", |server| {
         server.try_ask(b"PING\r\n").is_ok_and(|answer| answer.contains("max number of clients"))
     });
     drop(held);
@@ -188,22 +192,23 @@ fn offline_commands_go_on_when_nobody_listens() {
         let full = File::options().write(true).open("/dev/full").unwrap();
         command.args(["sim", "--scenario", "unsafe-quorum", "--seeds", "0..8", "--shrink", "0s", "--format", format]);
         let status = command.arg("--out").arg(folder.path()).stdout(out).stderr(full).status().unwrap();
-        assert_eq!(status.code(), Some(1), "the verdict stands: {format}");
+        assert_eq!(status.code(), Some(1), "output errors must not change the exit code: {format}");
         assert!(folder.path().join("failures.txt").exists());
     }
 }
 
-/// Everything that a node says to these bytes, until it hangs up. With `half_close` the client ends its own side first.
+/// Sends `request` and returns everything received until the node closes the connection. With `half_close`, the client
+/// shuts down its write side before reading.
 fn converse(server: &Server, request: &[u8], half_close: bool) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // All of it, before anything is read: what a client does that writes first and reads then.
+    // Write the whole request before reading anything, as a simple blocking client does.
     stream.write_all(request).unwrap();
     if half_close {
         stream.shutdown(std::net::Shutdown::Write).unwrap();
     }
     let mut heard = Vec::new();
-    stream.read_to_end(&mut heard).expect("an orderly end, no reset");
+    stream.read_to_end(&mut heard).expect("the connection closes gracefully, without a reset");
     String::from_utf8(heard).unwrap()
 }
 
@@ -214,31 +219,35 @@ fn what_was_executed_is_answered_before_the_connection_ends() {
     let behind = b"SET never 1\r\n".repeat(20_000);
     let many_arguments = [b"*3000\r\n".to_vec(), b"$1\r\nx\r\n".repeat(3_000)].concat();
     for (name, end, expected) in [
-        ("a bad length", b"*1\r\n$x\r\n".to_vec(), "-ERR Protocol error: invalid bulk length\r\n"),
-        ("a bad count", b"*x\r\n".to_vec(), "-ERR Protocol error: invalid multibulk length\r\n"),
+        ("invalid bulk length", b"*1\r\n$x\r\n".to_vec(), "-ERR Protocol error: invalid bulk length\r\n"),
+        ("invalid argument count", b"*x\r\n".to_vec(), "-ERR Protocol error: invalid multibulk length\r\n"),
         ("too many arguments", many_arguments, "-ERR Protocol error: invalid multibulk length, at most"),
-        ("an endless line", vec![b'x'; 100_000], "-ERR Protocol error: request too long"),
+        ("unterminated line", vec![b'x'; 100_000], "-ERR Protocol error: request too long"),
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "-ERR this port speaks the Redis protocol"),
         ("TLS", b"\x16\x03\x01".to_vec(), "-ERR this port speaks plain text"),
         (
-            "a value beyond all limits",
+            "value above the protocol limit",
             format!("*2\r\n${}\r\n", 65 << 20).into_bytes(),
             "-ERR Protocol error: request too long",
         ),
         ("QUIT", b"QUIT\r\n".to_vec(), "+OK\r\n"),
     ] {
-        // A write, a read, and a register, whose answers take their time.
+        // A write, a read and a register write, whose replies are still pending when the connection ends.
         let executed = b"SET a 1\r\nGET a\r\nSET lin:a 2\r\n";
         let heard = converse(&server, &[&executed[..], &end, &behind].concat(), false);
         let answers = "+OK\r\n$1\r\n1\r\n+OK\r\n";
         assert!(heard.starts_with(&format!("{answers}{expected}")), "{name}: {heard:?}");
         assert_eq!(heard.lines().count(), 5, "{name}: {heard:?}");
     }
-    assert_eq!(converse(&server, b"GET never\r\n", true), "$-1\r\n", "nothing behind the end was executed");
-    // A client that ends its own side hears all the same, however long its pipeline was.
+    assert_eq!(
+        converse(&server, b"GET never\r\n", true),
+        "$-1\r\n",
+        "commands after the closing request must not be executed"
+    );
+    // A client that half-closes still receives every reply, however long its pipeline is.
     let pipeline = b"SET b 3\r\nGET b\r\n".repeat(5_000);
     assert_eq!(converse(&server, &pipeline, true), "+OK\r\n$1\r\n3\r\n".repeat(5_000));
-    // A value above the limit is refused in its place, and the connection goes on.
+    // An oversized value gets an error reply in pipeline order, and the connection stays open.
     let request = [&b"SET a 4\r\n"[..], &long(2 << 20).concat(), b"\r\nGET a\r\n"].concat();
     let heard = converse(&server, &request, true);
     assert!(
@@ -247,7 +256,7 @@ fn what_was_executed_is_answered_before_the_connection_ends() {
     );
 }
 
-/// Asks the admin port: the status line, the headers in small letters, and the body.
+/// Sends an HTTP request to the admin port. Returns the status code, the lower-cased headers and the body.
 fn http(server: &Server, request: &str, headers: &str, body: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", server.admin)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -277,12 +286,12 @@ fn keys_are_read_and_written_over_http() {
     assert_eq!(ask("GET /v1/kv/a%20b/c", &known, "").0, 304);
     assert_eq!((ask("DELETE /v1/kv/a%20b/c", "", "").0, ask("GET /v1/kv/a%20b/c", "", "").0), (204, 404));
 
-    // In one step with a look at what is there: chains alone.
+    // Conditional writes are atomic, and only chain keys support them.
     let created = "If-None-Match: *\r\n";
     assert_eq!(
         [ask("GET /v1/kv/cas:a", created, "").0, ask("GET /v1/kv/cas:a", "", "").0],
         [404, 404],
-        "a read writes nothing"
+        "a conditional read must not create the key"
     );
     assert_eq!(ask("PUT /v1/kv/a", created, "x").0, 400);
     assert_eq!([ask("PUT /v1/kv/cas:a", created, "1").0, ask("PUT /v1/kv/cas:a", created, "2").0], [204, 412]);
@@ -295,7 +304,7 @@ fn keys_are_read_and_written_over_http() {
     );
     assert_eq!(ask("PUT /v1/kv/cas:a", "If-Match: *\r\n", "5").0, 412);
 
-    // Two who do not know of each other; whoever has seen both replaces both.
+    // Two concurrent writes create siblings. A write whose context covers both replaces both.
     assert_eq!([ask("PUT /v1/kv/sib:a", "", "l").0, ask("PUT /v1/kv/sib:a", "", "r").0], [204, 204]);
     let (code, head, body) = ask("GET /v1/kv/sib:a", "", "");
     assert!(code == 300 && body.contains("\"l\"") && body.contains("\"r\""), "{code} {body}");
@@ -313,7 +322,11 @@ fn keys_are_read_and_written_over_http() {
     ] {
         assert_eq!(ask(request, headers, "").0, code, "{request} {headers}");
     }
-    assert_eq!(ask("PUT /v1/kv/a", "", &"v".repeat((1 << 20) + 1)).0, 413, "longer than storage.max_value");
+    assert_eq!(
+        ask("PUT /v1/kv/a", "", &"v".repeat((1 << 20) + 1)).0,
+        413,
+        "a value longer than storage.max_value must be rejected"
+    );
 }
 
 #[test]
@@ -337,7 +350,7 @@ fn every_key_is_told_by_and_by() {
         }
     }
     assert!((29..300).contains(&rounds), "{rounds}");
-    assert_eq!(seen.len(), 2_998, "neither what was deleted nor what has ended");
+    assert_eq!(seen.len(), 2_998, "SCAN must skip deleted and expired keys");
     let keys = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["keys", "--addr", &format!("127.0.0.1:{}", server.client)]).args(arguments);

@@ -1,7 +1,7 @@
-//! The pages as their readers meet them: opened by a real browser, which writes down what it made of them.
+//! Tests of the generated HTML pages. Each page is opened in headless Chromium and the resulting DOM is checked.
 //!
-//! Where there is no Chromium the tests that need one say so and pass; `CHROMIUM=/path` names another. What a page does
-//! with keys is asked by a script behind its own, in a copy of the file.
+//! Without Chromium, the tests that need it print a notice and pass; `CHROMIUM=/path` selects a browser binary.
+//! Keyboard handling is tested by appending a script to a copy of the page.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// A run of three nodes in which a read of one copy misses a write.
+/// A three-node run in which a read from one replica misses a write.
 const BROKEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/unsafe-quorum.trace.jsonl");
-/// One in which every promise holds, with two cuts.
+/// A run with two network partitions in which all properties hold.
 const SOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/read-writes-back.trace.jsonl");
-/// One of some two hundred events.
+/// A run of about two hundred events.
 const LONGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/dots-outlive-a-power-loss.trace.jsonl");
-/// A key and a value that would run scripts, if they ever became markup.
+/// Text for a key and a value that would run scripts if it were inserted as markup.
 const HOSTILE: &str = r#"</script><script>complain('run')</script><!--<img src=x onerror=complain(1)>&\"'"#;
 
 fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
@@ -34,12 +34,13 @@ fn browser() -> Option<PathBuf> {
     let found = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let found = found.or_else(|| ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(named));
     if found.is_none() {
-        eprintln!("skipped: there is no chromium; CHROMIUM=/path names one");
+        eprintln!("skipped: Chromium not found; set CHROMIUM=/path to select a browser");
     }
     found
 }
 
-/// What a browser makes of a page: its elements, once every script has run.
+/// Opens `page` in the browser and returns its DOM after all scripts have run. Asserts that the page reported no
+/// errors.
 fn opened(browser: &Path, page: &Path, fragment: &str) -> String {
     let profile = TempDir::new().unwrap();
     let out = profile.path().join("dom");
@@ -57,28 +58,29 @@ fn opened(browser: &Path, page: &Path, fragment: &str) -> String {
     while child.try_wait().unwrap().is_none() {
         if started.elapsed() > Duration::from_secs(120) {
             child.kill().unwrap();
-            panic!("the browser does not come to an end with {}#{fragment}", page.display());
+            panic!("the browser timed out on {}#{fragment}", page.display());
         }
         std::thread::sleep(Duration::from_millis(20));
     }
     let dom = std::fs::read_to_string(out).unwrap();
-    let errors = dom.split("<pre id=\"errors\"").nth(1).expect("a page of ours").split("</pre>").next().unwrap();
+    let errors =
+        dom.split("<pre id=\"errors\"").nth(1).expect("the page has an errors element").split("</pre>").next().unwrap();
     assert_eq!(errors, " hidden=\"\">", "{}#{fragment}", page.display());
     dom
 }
 
-/// The part of a document from where an id stands to the end of its element.
+/// Returns the part of `dom` from the attribute `id` to the next closing `tag`.
 fn element<'d>(dom: &'d str, id: &str, tag: &str) -> &'d str {
-    let from = dom.find(&format!(" id=\"{id}\"")).unwrap_or_else(|| panic!("no {id}"));
+    let from = dom.find(&format!(" id=\"{id}\"")).unwrap_or_else(|| panic!("no element with id {id}"));
     dom[from..].split(&format!("</{tag}>")).next().unwrap()
 }
 
-/// The rows of a table, without its head.
+/// Returns the rows of a table, without its header row.
 fn rows<'d>(dom: &'d str, id: &str) -> Vec<&'d str> {
     element(dom, id, "table").split("<tr").skip(2).collect()
 }
 
-/// A copy of a page that does something to itself after its own script.
+/// Writes a copy of `page` that runs `script` after the page's own script, and returns its path.
 fn touched(page: &Path, script: &str) -> PathBuf {
     let html = std::fs::read_to_string(page).unwrap();
     let copy = page.with_extension("touched.html");
@@ -101,12 +103,12 @@ fn a_run_shows_its_lanes_its_anomaly_and_what_led_there() {
     let page = folder.path().join("run.html");
     let Some(browser) = browser() else { return };
     let dom = opened(&browser, &page, "");
-    assert!(!dom.contains("id=\"left-out\""), "everything has room");
+    assert!(!dom.contains("id=\"left-out\""), "the whole run must fit in the page");
     let lanes: Vec<&str> = rows(&dom, "lanes");
     let nodes = lanes.iter().filter(|lane| lane.contains("<td>n")).count();
     assert!(nodes == 3 && lanes.len() > nodes, "{lanes:?}");
     let event = element(&dom, "event", "section");
-    assert!(event.contains("✗ linearizable: ") && event.contains("Caused by"), "the anomaly is selected: {event}");
+    assert!(event.contains("✗ linearizable: ") && event.contains("Caused by"), "the anomaly must be selected: {event}");
     let events = element(&dom, "events", "table");
     for sign in ["✗ ", "◆ ", "class=\"bad\"", "aria-selected=\"true\""] {
         assert!(events.contains(sign), "{sign}: {events}");
@@ -123,16 +125,22 @@ fn the_address_is_the_whole_view_and_keys_change_it() {
     assert_eq!(quorate(folder.path(), &["trace", "html", SOUND, "-o", "sound.html"]).0, 0);
     let page = folder.path().join("sound.html");
     let dom = opened(&browser, &page, "step=54&filter=store&node=n3&axis=time");
-    assert!(element(&dom, "event", "section").contains("op 40 arrives at n3"), "the event that the address names");
-    assert!(element(&dom, "lanes", "table").contains("does not reach"), "n1 is cut off then");
+    assert!(
+        element(&dom, "event", "section").contains("op 40 arrives at n3"),
+        "the event in the URL fragment must be selected"
+    );
+    assert!(element(&dom, "lanes", "table").contains("does not reach"), "n1 must be shown as partitioned at that step");
     let events = rows(&dom, "events");
-    assert!(events.iter().all(|row| row.to_lowercase().contains("store")), "the filter");
-    assert!(events.iter().any(|row| row.contains("lost: flap")), "what was lost says why");
-    assert!(element(&dom, "event", "section").contains("in_flight"), "what changes in n3");
-    assert!(rows(&dom, "state").len() > 20, "the whole state of n3");
-    // n2 syncs what n3 had sent it for op 40, and a cut has ended in between.
+    assert!(events.iter().all(|row| row.to_lowercase().contains("store")), "the filter must apply");
+    assert!(events.iter().any(|row| row.contains("lost: flap")), "a dropped message must show the reason");
+    assert!(element(&dom, "event", "section").contains("in_flight"), "the state change of n3 must be shown");
+    assert!(rows(&dom, "state").len() > 20, "the full state of n3 must be shown");
+    // n2 syncs the write that n3 sent it for op 40. A network partition healed in between.
     let dom = opened(&browser, &page, "step=66&show=past");
-    assert!(element(&dom, "events", "table").contains("op 40 arrives at n3"), "what led to a sync of n2");
+    assert!(
+        element(&dom, "events", "table").contains("op 40 arrives at n3"),
+        "the causal past of n2's sync must include the operation"
+    );
     let steps = "['ArrowRight', 'ArrowRight', 'ArrowLeft', 'a', 'p', '+']";
     let say = "document.body.append(document.createTextNode('now ' + location.hash + ' end'));";
     let dom = opened(&browser, &touched(&page, &(press(steps) + say)), "step=54");
@@ -159,10 +167,14 @@ fn what_has_no_room_is_left_out_and_named_with_the_command_for_more() {
     let Some(browser) = browser() else { return };
     let dom = opened(&browser, &folder.path().join("there.html"), "");
     let listed = |time: &str| rows(&dom, "events").iter().any(|row| row.contains(time));
-    assert!(listed(">0.54") && !listed(">0.00"), "what lies around that time is in the file, and the beginning is not");
+    assert!(
+        listed(">0.54") && !listed(">0.00"),
+        "the page must contain the events around the requested time, and not the start of the run"
+    );
 }
 
-/// Two keys: one that is stale, one with a hostile name and value.
+/// Writes a history with two keys, one with a stale read and one with `HOSTILE` as its name and value, followed by
+/// `more` filler writes.
 fn histories(folder: &Path, more: usize) -> PathBuf {
     let mut text = String::from("{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"us\"}\n");
     let mut call = |p: &str, f: &str, k: &str, v: &str, inv: usize, ret: &str, r: &str| {
@@ -201,15 +213,15 @@ fn a_history_shows_its_counterexample_first_and_no_key_becomes_markup() {
     let Some(browser) = browser() else { return };
     let page = folder.path().join("history.html");
     let dom = opened(&browser, &page, "order=1");
-    assert!(!dom.contains("<img"), "a value has become markup");
+    assert!(!dom.contains("<img"), "a value was inserted as markup");
     let findings = element(&dom, "findings", "section");
     assert!(findings.contains("key cart") && findings.contains("c1 read cart → apple"), "{findings}");
     let calls = rows(&dom, "operations");
     assert!(calls.len() == 4 && calls[3].contains("unknown") && calls[3].contains("never"), "{calls:?}");
     assert_eq!(rows(&dom, "keys").len(), 2);
     let dom = opened(&browser, &page, "client=c2&key=*");
-    assert_eq!(rows(&dom, "operations").len(), 2, "two calls of c2 on two keys");
-    assert!(element(&dom, "operations", "table").contains("&lt;img"), "the hostile one is text");
+    assert_eq!(rows(&dom, "operations").len(), 2, "c2 has two operations, on two keys");
+    assert!(element(&dom, "operations", "table").contains("&lt;img"), "the hostile value must be escaped");
 }
 
 #[test]
@@ -225,7 +237,11 @@ fn a_long_history_keeps_what_lies_around_the_finding() {
     let Some(browser) = browser() else { return };
     let dom = opened(&browser, &folder.path().join("history.html"), "");
     assert!(element(&dom, "findings", "section").contains("key cart"));
-    assert!(element(&dom, "sums", "table").contains(">20,003<"), "sums are of all: {}", element(&dom, "sums", "table"));
+    assert!(
+        element(&dom, "sums", "table").contains(">20,003<"),
+        "the totals must cover all operations: {}",
+        element(&dom, "sums", "table")
+    );
 }
 
 #[test]
@@ -271,7 +287,10 @@ fn a_sweep_leads_to_the_pages_of_its_failures_and_names_what_was_never_reached()
     }
     assert!(failures.contains("quorate sim --scenario unsafe-quorum --seed 0x"), "{failures}");
     assert!(element(&dom, "words", "pre").contains("$ quorate sim --seeds 0..12 --scenario unsafe-quorum"));
-    assert!(element(&dom, "marks", "table").contains("never"), "so few seeds reach little");
+    assert!(
+        element(&dom, "marks", "table").contains("never"),
+        "so few seeds must leave some coverage points unreached"
+    );
     assert!(element(&dom, "properties", "table").contains("broken in"));
     assert!(rows(&dom, "longest").len() == 12);
     let run = opened(&browser, &folder.path().join("out").join(linked[0]), "");

@@ -1,23 +1,24 @@
-//! No two modules of a crate import each other, not even through others: a reader can begin at the bottom.
+//! Checks that the modules of each crate have no import cycles, direct or indirect, so that they can be read bottom-up.
 //!
-//! What counts is which module a path names, `use` or not. A folder is one module to its neighbours, and its files are
-//! neighbours among themselves. A parent and its children may name each other: they are one thought in several files.
+//! Any path that names a module counts as an import, with or without `use`. A directory is a single module to its
+//! siblings, and its files are siblings of each other. A parent and its children may refer to each other, because they
+//! are one unit split over files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// The crates that are held to it.
+/// The crates that are checked.
 const CRATES: [&str; 8] =
     ["checker", "core", "runtime", "runtime/console", "runtime/server", "runtime/storage", "sim", "traces"];
 
-/// A module by the names of its folders and its file; the root of a crate has none.
+/// A module path, as directory and file names. It is empty for the crate root.
 type Module = Vec<String>;
 
 fn read_sources(folder: &Path, module: &[String], into: &mut BTreeMap<Module, String>) {
-    for entry in fs::read_dir(folder).expect("a folder of sources") {
-        let path = entry.expect("an entry").path();
-        let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
+    for entry in fs::read_dir(folder).expect("the source directory is readable") {
+        let path = entry.expect("the directory entry is readable").path();
+        let name = path.file_stem().expect("the entry has a file name").to_string_lossy().into_owned();
         let is_rust = path.extension().is_some_and(|extension| extension == "rs");
         let own = match name.as_str() {
             "lib" | "main" | "mod" => module.to_vec(),
@@ -26,18 +27,20 @@ fn read_sources(folder: &Path, module: &[String], into: &mut BTreeMap<Module, St
         if path.is_dir() {
             read_sources(&path, &own, into);
         } else if is_rust && name != "tests" && name != "compat" {
-            *into.entry(own).or_default() += &code(&fs::read_to_string(&path).expect("a text"));
+            *into.entry(own).or_default() += &code(&fs::read_to_string(&path).expect("the source file is UTF-8"));
         }
     }
 }
 
-/// The code of a file, without comments and without its tests at the end.
+/// Returns the source text without comments and without the trailing test module.
 fn code(text: &str) -> String {
-    let text = text.split("#[cfg(test)]\nmod tests {").next().expect("there is always a first part");
-    text.lines().map(|line| line.split("//").next().expect("a first part").to_owned() + "\n").collect()
+    let text = text.split("#[cfg(test)]\nmod tests {").next().expect("split yields at least one part");
+    text.lines()
+        .map(|line| line.split("//").next().expect("split yields at least one part").to_owned() + "\n")
+        .collect()
 }
 
-/// Every path that begins at a place where `start` stands alone, with the braces of imports spelled out.
+/// Returns every path in `code` that begins with the token `start`, with import braces expanded.
 fn paths_from(code: &str, start: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     for (at, _) in code.match_indices(start) {
@@ -49,7 +52,7 @@ fn paths_from(code: &str, start: &str) -> Vec<Vec<String>> {
     paths
 }
 
-/// Reads one path, or all paths of one brace; what is left of the text.
+/// Parses one path, or one brace group of paths, into `paths`. Returns the remaining text.
 fn spell_out<'t>(text: &'t str, path: &mut Vec<String>, paths: &mut Vec<Vec<String>>) -> &'t str {
     let mut rest = text.trim_start();
     let depth = path.len();
@@ -64,7 +67,7 @@ fn spell_out<'t>(text: &'t str, path: &mut Vec<String>, paths: &mut Vec<Vec<Stri
     let len =
         rest.find(|letter: char| !letter.is_alphanumeric() && letter != '_' && letter != '*').unwrap_or(rest.len());
     if len == 0 {
-        // Something else than a path; a whole word is passed so that reading ends.
+        // Not a path. Skip one byte so that parsing terminates.
         return rest.get(1..).unwrap_or_default();
     }
     path.push(rest[..len].to_string());
@@ -82,7 +85,7 @@ fn spell_out<'t>(text: &'t str, path: &mut Vec<String>, paths: &mut Vec<Vec<Stri
     rest
 }
 
-/// The names that the root of a crate hands on, and the modules that they come from.
+/// Maps each name that the crate root re-exports to the module it comes from.
 fn handed_on(root: &str, modules: &BTreeMap<Module, String>) -> BTreeMap<String, Module> {
     let mut names = BTreeMap::new();
     for path in root.split("pub use ").skip(1) {
@@ -91,14 +94,14 @@ fn handed_on(root: &str, modules: &BTreeMap<Module, String>) -> BTreeMap<String,
         for path in paths {
             let path: Vec<String> = path.into_iter().filter(|part| part != "crate").collect();
             let known = (0..path.len()).rev().map(|len| &path[..len]).find(|part| modules.contains_key(*part));
-            let name = path.last().expect("a path has an end").clone();
+            let name = path.last().expect("a path has at least one segment").clone();
             names.insert(name, known.map(<[String]>::to_vec).unwrap_or_default());
         }
     }
     names
 }
 
-/// The modules that one module names.
+/// Returns the modules that `module` refers to.
 fn named_by(
     module: &[String],
     modules: &BTreeMap<Module, String>,
@@ -127,14 +130,14 @@ fn named_by(
     named
 }
 
-/// The circles among the neighbours of every folder, each as `a -> b -> a`.
+/// Returns one cycle, formatted as `a -> b -> a`, for each directory whose modules have one.
 fn circles(modules: &BTreeMap<Module, String>) -> Vec<String> {
     let handed = handed_on(modules.get(&Vec::new()).map_or("", String::as_str), modules);
     let mut knows: BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for module in modules.keys().filter(|module| !module.is_empty()) {
         for other in named_by(module, modules, &handed) {
             let shared = module.iter().zip(&other).take_while(|(own, theirs)| own == theirs).count();
-            // One holds the other: parent and child.
+            // Skip the pair if one module is an ancestor of the other.
             let (Some(from), Some(to)) = (module.get(shared), other.get(shared)) else { continue };
             knows.entry(module[..shared].to_vec()).or_default().entry(from.clone()).or_default().insert(to.clone());
         }
@@ -145,7 +148,8 @@ fn circles(modules: &BTreeMap<Module, String>) -> Vec<String> {
         .collect()
 }
 
-/// One circle of a graph, if there is any: what knows only what leads nowhere is taken away until nothing changes.
+/// Returns one cycle of the graph, if there is any. Nodes without outgoing edges are removed until a fixed point is
+/// reached; every remaining node leads to a cycle.
 fn circle(edges: &BTreeMap<String, BTreeSet<String>>) -> Option<String> {
     let mut left = edges.clone();
     loop {
@@ -159,7 +163,10 @@ fn circle(edges: &BTreeMap<String, BTreeSet<String>>) -> Option<String> {
     }
     let mut path = vec![left.keys().next()?.clone()];
     loop {
-        let next = left[path.last().expect("it begins somewhere")].first().expect("each leads on").clone();
+        let next = left[path.last().expect("the path is not empty")]
+            .first()
+            .expect("every remaining node has an outgoing edge")
+            .clone();
         let begin = path.iter().position(|name| *name == next);
         path.push(next);
         if let Some(begin) = begin {
@@ -170,11 +177,11 @@ fn circle(edges: &BTreeMap<String, BTreeSet<String>>) -> Option<String> {
 
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package lies in a workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside a workspace");
     for name in CRATES {
         let mut modules = BTreeMap::new();
         read_sources(&root.join(name).join("src"), &[], &mut modules);
-        assert!(modules.len() > 3, "{name}: its sources were found");
+        assert!(modules.len() > 3, "{name}: too few source files found");
         let found = circles(&modules);
         assert!(found.is_empty(), "{name}: {}", found.join("; "));
     }
@@ -197,41 +204,41 @@ fn core_layers_import_only_lower_layers() {
     assert!(imports > 100, "only {imports} imports were found");
 }
 
-/// What is planted: its name, the modules with their code, the circles.
+/// A test case: its name, its modules with their code, and the expected cycles.
 type Planted = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
 
 #[test]
 fn planted_circles_are_found() {
     let table: [Planted; 8] = [
-        ("one way", &[("a", "use crate::b::B;"), ("b", "")], &[]),
-        ("both ways", &[("a", "use crate::b::B;"), ("b", "fn f() { crate::a::g() }")], &[": a -> b -> a"]),
+        ("one-way import", &[("a", "use crate::b::B;"), ("b", "")], &[]),
+        ("mutual import", &[("a", "use crate::b::B;"), ("b", "fn f() { crate::a::g() }")], &[": a -> b -> a"]),
         (
-            "through a third",
+            "cycle through a third module",
             &[("a", "use crate::{Value, b::{self, B}};"), ("b", "use crate::c as d;"), ("c", "use crate::a::A;")],
             &[": a -> b -> c -> a"],
         ),
         (
-            "through the root",
+            "cycle through a root re-export",
             &[("", "pub use a::{Alpha, Beta};\npub use b::B;"), ("a", "use crate::b::B;"), ("b", "use crate::Beta;")],
             &[": a -> b -> a"],
         ),
         (
-            "a folder is one to its neighbours",
+            "a directory is one module to its siblings",
             &[("a", ""), ("a/x", "use crate::b::B;"), ("a/y", ""), ("b", "use crate::a::y::Y;")],
             &[": a -> b -> a"],
         ),
         (
-            "within a folder",
+            "cycle within a directory",
             &[("a", "use x::X;"), ("a/x", "use super::y::Y;"), ("a/y", "use crate::a::x::X;")],
             &["a: x -> y -> x"],
         ),
         (
-            "a parent and its children are one",
+            "a parent and its children may import each other",
             &[("a", "use x::X;"), ("a/x", "use super::{A, y};"), ("a/y", "use super::A;")],
             &[],
         ),
         (
-            "words that only look like it",
+            "text that only resembles an import",
             &[("a", "use crate::b::B;"), ("b", "use mycrate::a::A; pub(crate) fn a() {}")],
             &[],
         ),

@@ -1,4 +1,4 @@
-//! The write-ahead log on real files: the same model as in the simulator, and what only files have.
+//! Tests of the write-ahead log on real files: the model test that the simulator also runs, plus file-specific cases.
 #![cfg(feature = "store")]
 
 #[path = "../../sim/tests/wal_model/mod.rs"]
@@ -14,8 +14,8 @@ use quorate_storage::disk::{DirectoryError, FileDisk};
 use tempfile::TempDir;
 use wal_model::{TestDisk, World, steps};
 
-/// Files in a directory of their own. A crash is a process that dies: the page cache stays, so everything written is
-/// found again.
+/// A test disk backed by files in a temporary directory. A crash is modelled as a process kill: the page cache
+/// survives, so everything written is still readable.
 struct Files {
     directory: TempDir,
     disk: Option<FileDisk>,
@@ -24,21 +24,21 @@ struct Files {
 
 impl Files {
     fn new() -> Self {
-        let directory = TempDir::new().expect("a temporary directory");
-        let disk = FileDisk::open(directory.path()).expect("it is ours");
+        let directory = TempDir::new().expect("a temporary directory can be created");
+        let disk = FileDisk::open(directory.path()).expect("the directory is not locked");
         Self { directory, disk: Some(disk), full: false }
     }
 
     fn disk(&mut self) -> &mut FileDisk {
-        self.disk.as_mut().expect("it is open between two calls")
+        self.disk.as_mut().expect("the disk is open between calls")
     }
 }
 
 impl TestDisk for Files {
     fn kill(&mut self) {
-        // The lock must go first.
+        // Release the directory lock before reopening.
         self.disk = None;
-        self.disk = Some(FileDisk::open(self.directory.path()).expect("nobody else has it"));
+        self.disk = Some(FileDisk::open(self.directory.path()).expect("the directory lock was released"));
     }
 
     fn crash(&mut self, _: u64) {
@@ -92,15 +92,15 @@ const SEGMENT: SegmentId = SegmentId { sequence: 1, salt: 2, bytes: 65_536 };
 
 #[test]
 fn a_second_process_is_told_who_has_the_directory() {
-    let directory = TempDir::new().expect("a temporary directory");
+    let directory = TempDir::new().expect("a temporary directory can be created");
     let path = directory.path().join("wal");
-    let held = FileDisk::open(&path).expect("it is ours");
+    let held = FileDisk::open(&path).expect("the directory is not locked");
     let another = held.another();
-    let refused = FileDisk::open(&path).expect_err("it is taken");
+    let refused = FileDisk::open(&path).expect_err("the directory is already locked");
     let us = format!("process {}", std::process::id());
     assert!(matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == us), "{refused}");
     drop(held);
-    assert!(FileDisk::open(&path).is_err(), "the other handle still works there");
+    assert!(FileDisk::open(&path).is_err(), "the lock must be held while another handle exists");
     drop(another);
     assert!(FileDisk::open(&path).is_ok());
 }
@@ -108,9 +108,9 @@ fn a_second_process_is_told_who_has_the_directory() {
 #[test]
 fn what_the_next_start_would_not_find_is_not_synced() {
     for harm in ["deleted", "moved", "exchanged"] {
-        let directory = TempDir::new().expect("a temporary directory");
+        let directory = TempDir::new().expect("a temporary directory can be created");
         let path = directory.path().join("wal");
-        let mut disk = FileDisk::open(&path).expect("it is ours");
+        let mut disk = FileDisk::open(&path).expect("the directory is not locked");
         disk.create(SEGMENT).unwrap();
         disk.write(SEGMENT, 0, &[Bytes::from_static(b"x")]).unwrap();
         disk.sync(SEGMENT).unwrap();
@@ -132,14 +132,15 @@ fn what_the_next_start_would_not_find_is_not_synced() {
 fn what_is_written_is_read_and_never_beyond_the_end() {
     let mut files = Files::new();
     let disk = files.disk();
-    disk.create(SEGMENT).expect("there is room");
+    disk.create(SEGMENT).expect("the disk has free space");
     let large = Bytes::from(vec![b'x'; 10_000]);
-    disk.write(SEGMENT, 500, &[Bytes::from_static(b"head"), large, Bytes::from_static(b"tail")]).expect("inside");
-    disk.sync(SEGMENT).expect("a sound disk");
-    assert_eq!(&disk.read(SEGMENT, 499, 6).expect("inside")[..], b"\0headx");
-    assert_eq!(&disk.read(SEGMENT, 10_503, 6).expect("inside")[..], b"xtail\0");
-    assert_eq!(disk.read(SEGMENT, 65_530, 100).expect("inside").len(), 6);
-    assert_eq!(disk.read(SEGMENT, 70_000, 100).expect("behind the end").len(), 0);
+    disk.write(SEGMENT, 500, &[Bytes::from_static(b"head"), large, Bytes::from_static(b"tail")])
+        .expect("the offset is within the segment");
+    disk.sync(SEGMENT).expect("the file system works");
+    assert_eq!(&disk.read(SEGMENT, 499, 6).expect("the offset is within the segment")[..], b"\0headx");
+    assert_eq!(&disk.read(SEGMENT, 10_503, 6).expect("the offset is within the segment")[..], b"xtail\0");
+    assert_eq!(disk.read(SEGMENT, 65_530, 100).expect("the offset is within the segment").len(), 6);
+    assert_eq!(disk.read(SEGMENT, 70_000, 100).expect("a read past the end succeeds").len(), 0);
     assert_eq!(disk.write(SEGMENT, 65_535, &[Bytes::from_static(b"ab")]), Err(DiskError::Full));
     assert_eq!(disk.len(SEGMENT), Ok(65_536));
 }
@@ -150,7 +151,7 @@ fn a_missing_segment_is_missing_and_the_operator_learns_which() {
     let disk = files.disk();
     assert_eq!(disk.sync(SEGMENT), Err(DiskError::Missing));
     assert_eq!(disk.delete(SEGMENT), Err(DiskError::Missing));
-    let failure = disk.last_failure().expect("it just failed").to_string();
+    let failure = disk.last_failure().expect("the failure was recorded").to_string();
     assert!(failure.starts_with("cannot delete ") && failure.contains("0001-"), "{failure}");
 }
 
@@ -159,8 +160,8 @@ fn an_unfinished_segment_is_removed_and_strange_files_are_left_alone() {
     let mut files = Files::new();
     let path = |name: &str| -> PathBuf { files.directory.path().join(name) };
     let (unfinished, strange) = (path("0000000000000001-0000000000000002-00010000.new"), path("notes.txt"));
-    fs::write(&unfinished, "half").expect("a sound disk");
-    fs::write(&strange, "mine").expect("a sound disk");
+    fs::write(&unfinished, "half").expect("the file system works");
+    fs::write(&strange, "mine").expect("the file system works");
     files.kill();
     assert!(!unfinished.exists() && strange.exists());
     assert_eq!(files.disk().list(), Ok(vec![]));
@@ -171,8 +172,8 @@ fn a_name_is_never_overwritten() {
     let mut files = Files::new();
     let disk = files.disk();
     let other = SegmentId { sequence: 2, ..SEGMENT };
-    disk.create(SEGMENT).expect("there is room");
-    disk.create(other).expect("there is room");
+    disk.create(SEGMENT).expect("the disk has free space");
+    disk.create(other).expect("the disk has free space");
     assert_eq!(disk.create(SEGMENT), Err(DiskError::Io));
     assert_eq!(disk.recycle(SEGMENT, other), Err(DiskError::Io));
     assert_eq!(disk.list().map(|list| list.len()), Ok(2));
@@ -183,20 +184,20 @@ fn a_name_is_never_overwritten() {
 fn files_are_private() {
     use std::os::unix::fs::PermissionsExt;
     let mut files = Files::new();
-    files.disk().create(SEGMENT).expect("there is room");
-    for entry in fs::read_dir(files.directory.path()).expect("it exists") {
-        let mode = entry.and_then(|entry| entry.metadata()).expect("it exists").permissions().mode();
+    files.disk().create(SEGMENT).expect("the disk has free space");
+    for entry in fs::read_dir(files.directory.path()).expect("the file exists") {
+        let mode = entry.and_then(|entry| entry.metadata()).expect("the file exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 }
 
-/// `/dev/full` stands in for a disk without space.
+/// Uses `/dev/full` to simulate a full disk.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_disk_without_space_says_full_and_leaves_nothing_behind() {
     let mut files = Files::new();
     let unfinished = files.directory.path().join("0000000000000001-0000000000000002-00010000.new");
-    std::os::unix::fs::symlink("/dev/full", &unfinished).expect("a sound disk");
+    std::os::unix::fs::symlink("/dev/full", &unfinished).expect("the file system works");
     assert_eq!(files.disk().create(SEGMENT), Err(DiskError::Full));
     assert_eq!(files.disk().list(), Ok(vec![]));
     assert!(!unfinished.exists());

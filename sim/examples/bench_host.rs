@@ -1,16 +1,16 @@
-//! The node and a queue alone: how fast the core is before anything is simulated around it.
+//! Benchmark of the core alone, with only an event queue around it.
 //!
-//! Five nodes, three copies, half gets and half puts of 8-byte values over 10,000 keys at QUORUM, a closed loop of
-//! clients, messages that take 1 to 10 ms and are passed as values, storage that ends at once. The same workload as
-//! the hand-written loops and simulators it is compared with, and the same last line:
+//! Five nodes with three replicas serve a closed loop of clients. The workload is half gets and half puts of 8-byte
+//! values over 10,000 keys at QUORUM. Messages take 1 to 10 ms and are not encoded, and storage completes immediately.
+//! The workload and the output line match those of the hand-written loops and simulators that it is compared with.
 //!
 //! ```text
 //! cargo run --release -p quorate-sim --example bench_host -- --clients 64 --ops 400000
 //! ```
 //!
-//! A delivery is what they count: a client's request, a question to a home, its answer, the client's answer: 8 for each
-//! operation. What a node says to itself is handed over without a network and counts as what it is, a delivery.
-#![allow(clippy::disallowed_types, reason = "a table of the bench host that is never walked")]
+//! As in those programs, each operation counts as 8 deliveries: the client's request and response, and a request and
+//! reply for each replica. A node's message to itself bypasses the network but still counts.
+#![allow(clippy::disallowed_types, reason = "the benchmark's hash table is never iterated")]
 
 use bytes::Bytes;
 use quorate_core::io::input::{ClientRequest, Command, Lifetime};
@@ -30,7 +30,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 const SERVERS: u32 = 5;
 const KEYS: u64 = 10_000;
 
-/// A hash table, as those have that this is compared with. It is never walked, so its order decides nothing.
+/// A hash table, as in the programs it is compared with. It is never iterated, so its order has no effect.
 #[derive(Default)]
 struct Rows {
     all: HashMap<Row, RowValue, BuildHasherDefault<Folded>>,
@@ -43,7 +43,7 @@ impl Tree for Rows {
     }
 
     fn scan(&self, range: RowRange, _: Option<&Bytes>, _: u32) -> Result<Piece, StoreError> {
-        assert!(range.kind != RowKind::Data, "nobody lists keys here, and there are no hints or values that end");
+        assert!(range.kind != RowKind::Data, "this benchmark never scans data rows");
         Ok(Piece::default())
     }
 
@@ -63,7 +63,7 @@ impl Tree for Rows {
     }
 }
 
-/// One multiplication for each 8 bytes: keys here are numbers that nobody chose to collide.
+/// A hasher with one multiplication per 8 bytes. The keys here are not adversarial.
 #[derive(Default)]
 struct Folded(u64);
 
@@ -103,7 +103,7 @@ struct Event {
 
 struct World {
     hosts: Vec<Host>,
-    /// Time, sequence and slot in one word: one comparison orders two events.
+    /// Time, sequence number and slot packed into one integer, so that one comparison orders two events.
     heap: BinaryHeap<Reverse<u128>>,
     events: Slab<Event>,
     sequence: u64,
@@ -118,7 +118,7 @@ struct World {
 
 impl World {
     fn random(&mut self) -> u64 {
-        // SplitMix64: a benchmark's dice, not the simulator's streams.
+        // SplitMix64, independent of the simulator's random streams.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -208,8 +208,9 @@ fn world() -> World {
     let member = |id: u32| Member::new(NodeId(id), "z", format!("r{id}"));
     let all = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);
     let members = (1..=SERVERS).map(member).collect();
-    let founding = Founding::checked(ClusterId(1), members, 256, 3, vec![all]).expect("a cluster that can be");
-    // Homes are not compared: that takes rows in order.
+    let founding =
+        Founding::checked(ClusterId(1), members, 256, 3, vec![all]).expect("the bootstrap configuration is valid");
+    // Disable anti-entropy, which needs ordered scans.
     let config = Config { repair_interval: Duration::ZERO, ..Config::default() };
     let hosts = (1..=SERVERS)
         .map(|id| Host {
@@ -218,7 +219,9 @@ fn world() -> World {
             wake: None,
         })
         .collect();
-    let keys = (0..KEYS).map(|key| Key::new(Bytes::copy_from_slice(&key.to_be_bytes())).expect("8 bytes")).collect();
+    let keys = (0..KEYS)
+        .map(|key| Key::new(Bytes::copy_from_slice(&key.to_be_bytes())).expect("an 8-byte key is valid"))
+        .collect();
     World {
         hosts,
         heap: BinaryHeap::new(),
@@ -234,7 +237,7 @@ fn world() -> World {
     }
 }
 
-/// Each server with each other one.
+/// Returns all ordered pairs of distinct servers.
 fn pairs() -> impl Iterator<Item = (u32, u32)> {
     let pairs = (0..SERVERS).flat_map(|server| (0..SERVERS).map(move |peer| (server, peer)));
     pairs.filter(|(server, peer)| server != peer)
@@ -246,10 +249,15 @@ fn argument(name: &str, default: u64) -> u64 {
     at.and_then(|at| all.get(at + 1)?.parse().ok()).unwrap_or(default)
 }
 
-/// Seconds that this thread has been on a processor: stands a busy machine.
+/// Returns this thread's CPU time in seconds, which is robust on a busy machine.
 fn cpu_seconds() -> f64 {
-    let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux tells");
-    text.split_whitespace().next().expect("three numbers").parse::<f64>().expect("nanoseconds") / 1e9
+    let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux provides /proc/self/schedstat");
+    text.split_whitespace()
+        .next()
+        .expect("schedstat has three fields")
+        .parse::<f64>()
+        .expect("the first field is a number of nanoseconds")
+        / 1e9
 }
 
 fn main() {
@@ -259,7 +267,7 @@ fn main() {
         world.feed(server, Input::Tick);
     }
     while world.hosts.iter().any(|host| host.node.standing() != Standing::Member) {
-        assert!(world.step(), "the founding completes");
+        assert!(world.step(), "bootstrap completes");
     }
     // All clocks agree.
     for (server, peer) in pairs() {
@@ -272,7 +280,7 @@ fn main() {
     }
     let (start, start_at) = (cpu_seconds(), world.now);
     while world.done < ops {
-        assert!(world.step(), "clients never stop asking");
+        assert!(world.step(), "the closed loop always has pending events");
     }
     let cpu = cpu_seconds() - start;
     world.deliveries = world.done * 8;

@@ -1,12 +1,12 @@
-//! How fast the simulator is, row by row, in seconds of processor time of this thread.
+//! Simulator benchmarks, measured in CPU time of the current thread.
 //!
 //! ```text
 //! cargo run --release -p quorate-sim --example speed            # every row
 //! cargo run --release -p quorate-sim --example speed -- shipped seeds
 //! ```
 //!
-//! Rows: shipped, idle, busy, seeds, digest, snapshot, large, start. The core alone is `bench_host`.
-//! Each rate is the best of three rounds: a busy machine only ever makes them slower.
+//! Rows: shipped, idle, busy, seeds, digest, snapshot, large, start. `bench_host` measures the core alone. Each result
+//! is the best of three rounds, since other load can only slow a round down.
 
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
@@ -21,10 +21,15 @@ use quorate_traces::{
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 
-/// Seconds that this thread has been on a processor.
+/// Returns this thread's CPU time in seconds.
 fn cpu_seconds() -> f64 {
-    let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux tells");
-    text.split_whitespace().next().expect("three numbers").parse::<f64>().expect("nanoseconds") / 1e9
+    let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux provides /proc/self");
+    text.split_whitespace()
+        .next()
+        .expect("schedstat has three fields")
+        .parse::<f64>()
+        .expect("the first field is a number of nanoseconds")
+        / 1e9
 }
 
 fn timed<T>(work: impl FnOnce() -> T) -> (f64, T) {
@@ -33,13 +38,13 @@ fn timed<T>(work: impl FnOnce() -> T) -> (f64, T) {
     (cpu_seconds() - start, done)
 }
 
-/// The fastest of three; a single one with `--once`, which is for who counts instructions.
+/// Returns the fastest of three rounds. With `--once` it runs a single round, for instruction counting.
 fn best<T>(mut work: impl FnMut() -> T) -> (f64, T) {
     let rounds = if std::env::args().any(|word| word == "--once") { 1 } else { 3 };
-    (0..rounds).map(|_| timed(&mut work)).min_by(|a, b| a.0.total_cmp(&b.0)).expect("three rounds")
+    (0..rounds).map(|_| timed(&mut work)).min_by(|a, b| a.0.total_cmp(&b.0)).expect("there is at least one round")
 }
 
-/// Five nodes, three copies at QUORUM, messages of 1 to 10 ms.
+/// Returns a plan with three replicas at QUORUM and message latencies of 1 to 10 ms.
 fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
     let keyspaces = vec![KeyspacePlan {
         prefix: String::new(),
@@ -111,7 +116,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
     Plan { scenario: "speed".to_owned(), shape, ops, faults, directives: Vec::new() }
 }
 
-/// Half gets and half puts of 8 bytes by so many clients, each at its own pace.
+/// Generates half gets and half puts of 8 bytes, spread over `clients` clients.
 fn ops(count: u32, clients: u32, keys: u64, nodes: u32, from: u64, every: u64) -> Vec<Op> {
     let mut dice = 0x1234_5678_9abc_def1u64;
     let mut draw = || {
@@ -143,7 +148,7 @@ fn ops(count: u32, clients: u32, keys: u64, nodes: u32, from: u64, every: u64) -
     (0..count).map(op).collect()
 }
 
-/// Something every second: a cut, a crash, loss, a pause.
+/// Generates one fault per second: a partition, a crash, message loss or a pause.
 fn faults(nodes: u32, seconds: u64) -> Vec<FaultRecord> {
     let fault = |second: u64| {
         let n = NodeId(1 + second as u32 % nodes);
@@ -160,9 +165,9 @@ fn faults(nodes: u32, seconds: u64) -> Vec<FaultRecord> {
     (1..seconds).map(fault).collect()
 }
 
-/// Walks to its end without judging the whole history, which costs what a checker costs and nothing per event.
+/// Runs a plan to its end without checking the whole history, whose cost belongs to the checker and not to the events.
 fn walk(plan: &Plan) -> Session {
-    let mut session = Session::new(plan).expect("a plan that fits");
+    let mut session = Session::new(plan).expect("the plan is valid");
     session.walk_to(EVENTS_MAX);
     assert!(session.violations().is_empty(), "{:?}", session.violations());
     session
@@ -178,7 +183,7 @@ fn shipped() {
     let (cpu, session) = best(|| walk(&plan));
     let rate = 60_000.0 * 8.0 / cpu;
     let (off, _) = best(|| {
-        let mut session = Session::new(&plan).expect("a plan that fits");
+        let mut session = Session::new(&plan).expect("the plan is valid");
         session.unfold();
         session.walk_to(EVENTS_MAX);
     });
@@ -231,28 +236,28 @@ fn seeds() {
 
 fn snapshot() {
     let plan = plan(5, ops(40_000, 64, 10_000, 5, 200 * MS, 50), Vec::new(), 10 * SECOND);
-    let mut session = Session::new(&plan).expect("a plan that fits");
+    let mut session = Session::new(&plan).expect("the plan is valid");
     while session.now() < 2 * SECOND {
         session.step();
     }
-    // Many at once: the processor's time is told in steps of some milliseconds.
+    // Time many clones together, because CPU time has a resolution of several milliseconds.
     const CLONES: u32 = 200;
     let (clones, _) = best(|| (0..CLONES).for_each(|_| drop(std::hint::black_box(session.clone()))));
     let clone = clones / f64::from(CLONES);
     let (save, bytes) = best(|| session.save("speed"));
-    let (load, _) = best(|| Session::load(&bytes, "speed").expect("just saved"));
-    row("snapshot, 5 nodes, 10,000 keys: clone, and drop it", "<= 1 ms", format!("{:.2} ms", clone * 1e3));
+    let (load, _) = best(|| Session::load(&bytes, "speed").expect("the snapshot was just saved"));
+    row("snapshot, 5 nodes, 10,000 keys: clone and drop", "<= 1 ms", format!("{:.2} ms", clone * 1e3));
     row(
-        "the same, serialised",
+        "snapshot, 5 nodes, 10,000 keys: serialize",
         "<= 50 ms",
-        format!("{:.1} ms, {:.1} MB; read back {:.1} ms", save * 1e3, bytes.len() as f64 / 1e6, load * 1e3),
+        format!("{:.1} ms, {:.1} MB; deserialize {:.1} ms", save * 1e3, bytes.len() as f64 / 1e6, load * 1e3),
     );
 }
 
 fn large() {
     let rate = |nodes: u32| {
         let plan = plan(nodes, ops(40_000, 64, 500, nodes, 2 * SECOND, 50), Vec::new(), 5 * SECOND);
-        let mut session = Session::new(&plan).expect("a plan that fits");
+        let mut session = Session::new(&plan).expect("the plan is valid");
         while session.now() < 2 * SECOND && session.step() {}
         let (from, before) = (cpu_seconds(), session.events());
         session.walk_to(EVENTS_MAX);
@@ -261,7 +266,7 @@ fn large() {
     };
     let (five, many) = (rate(5), rate(500));
     row(
-        "500 nodes, events/s against 5 nodes",
+        "500 nodes, events/s relative to 5 nodes",
         ">= 50 %",
         format!("{:.0} % ({:.2} M and {:.2} M)", many / five * 100.0, many / 1e6, five / 1e6),
     );
@@ -272,23 +277,23 @@ fn start() {
     let options = DrawOptions { nodes: Some(5), ..DrawOptions::default() };
     let (cpu, _) = best(|| {
         for seed in 0..TIMES {
-            std::hint::black_box(Session::new(&draw(u64::from(seed), &options)).expect("a plan that fits"));
+            std::hint::black_box(Session::new(&draw(u64::from(seed), &options)).expect("the plan is valid"));
         }
     });
-    row("a seed starts (drawn, founded, 5 nodes)", "<= 1 ms", format!("{:.3} ms", cpu * 1e3 / f64::from(TIMES)));
+    row("seed startup (generate and bootstrap, 5 nodes)", "<= 1 ms", format!("{:.3} ms", cpu * 1e3 / f64::from(TIMES)));
     let report = run(&draw(1, &options));
     std::hint::black_box(report);
-    let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells");
-    let peak = status.lines().find(|line| line.starts_with("VmHWM")).expect("it is in there");
-    let kilobytes: f64 = peak.split_whitespace().nth(1).expect("a number").parse().expect("kB");
-    row("memory at most, 5 nodes", "<= 64 MiB", format!("{:.1} MiB", kilobytes / 1024.0));
+    let status = std::fs::read_to_string("/proc/self/status").expect("Linux provides /proc/self");
+    let peak = status.lines().find(|line| line.starts_with("VmHWM")).expect("the status file has a VmHWM line");
+    let kilobytes: f64 = peak.split_whitespace().nth(1).expect("VmHWM has a value").parse().expect("kB");
+    row("peak memory, 5 nodes", "<= 64 MiB", format!("{:.1} MiB", kilobytes / 1024.0));
 }
 
 fn main() {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| word != "--once").collect();
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|own| own == name);
     println!("| what | goal | measured |\n|---|---|---|");
-    // First, while nothing large has been in memory.
+    // Run this first, before other rows raise the peak memory use.
     if is_wanted("start") {
         start();
     }

@@ -1,49 +1,50 @@
-//! What follows from an event, as people read it: what nodes say, store and answer.
+//! Human-readable descriptions of what an event caused: messages sent, storage operations and client replies.
 //!
-//! The words of a message are those of its `Debug`, less what every message has and the names of types that only wrap. So
-//! a message of a new protocol is readable without a line here.
+//! A message is described from its `Debug` output, without the fields common to all messages and without the names of
+//! wrapper types. The messages of a new protocol are therefore readable without any change here.
 
 use quorate_core::types::id::NodeId;
 use quorate_traces::MessageName;
 use std::fmt::Debug;
 
-/// Something that followed from an event, within the same event.
+/// An action that took place while an event was being handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deed {
-    /// Who did it; `None` for the network.
+    /// The node that acted, or `None` for the network.
     pub node: Option<NodeId>,
     /// The message that was sent or lost.
     pub message: Option<MessageName>,
-    /// The message got no further.
+    /// Whether the message was dropped.
     pub is_lost: bool,
-    /// Which request of which coordinator it serves, if it says so.
+    /// The coordinator request that the message belongs to, if it names one.
     pub request: Option<String>,
-    /// The client operation that is taken up or answered.
+    /// The client operation that is started or answered.
     pub op: Option<u32>,
-    /// In words.
+    /// A human-readable description.
     pub words: String,
 }
 
 impl Deed {
-    /// What a node does by itself.
+    /// Creates an action that is local to the node with index `node`.
     pub(crate) fn by(node: usize, words: String) -> Self {
         Self { node: Some(NodeId(node as u32 + 1)), message: None, is_lost: false, request: None, op: None, words }
     }
 }
 
-/// Fields that tell whose message it is, not what it says.
+/// Fields that identify a message's request rather than its content. They are left out of descriptions.
 const SILENT: [&str; 2] = ["round", "within"];
 
-/// Values that say as little as a field that is left out.
+/// Default-like values. A field with one of these values is left out of descriptions.
 const NOTHING: [&str; 4] = ["false", "[]", "None", "Direct"];
 
-/// What is said, without the word for it: `key lww/a, record 17.n2.i9.4 "red", stamp Fresh`; the word where that is all.
+/// Describes the fields of `message` without its variant name, e.g. `key lww/a, record 17.n2.i9.4 "red", stamp Fresh`.
+/// Returns the variant name if there are no fields to show.
 pub(crate) fn brief(said: &impl Debug) -> String {
     let (word, rest) = word_and_rest(said);
     if rest.is_empty() { word } else { rest }
 }
 
-/// The same with the word for it, for what has no name that says it already.
+/// Like `describe_fields`, but starts with the variant name. Used where no other label identifies the value.
 pub(crate) fn in_full(said: &impl Debug) -> String {
     let (word, rest) = word_and_rest(said);
     format!("{word} {rest}").trim_end().to_owned()
@@ -52,7 +53,7 @@ pub(crate) fn in_full(said: &impl Debug) -> String {
 fn word_and_rest(said: &impl Debug) -> (String, String) {
     let text = format!("{said:?}");
     let mut inner = &text[..];
-    // The protocol, whose message it is.
+    // Strip the wrapper variants that only name the protocol.
     while let Some(wrapped) = unwrapped(inner) {
         inner = wrapped;
     }
@@ -63,7 +64,7 @@ fn word_and_rest(said: &impl Debug) -> (String, String) {
     (word.to_owned(), told.join(", "))
 }
 
-/// Which request a message belongs to, if it says so, as `Debug` names it.
+/// Returns the `Debug` text of the request ID in `message`, if it has one.
 pub(crate) fn request_of(said: &impl Debug) -> Option<String> {
     let text = format!("{said:?}");
     let (_, rest) = text.split_once("request: ")?;
@@ -71,7 +72,7 @@ pub(crate) fn request_of(said: &impl Debug) -> Option<String> {
     Some(rest[..=end].to_owned())
 }
 
-/// Whether a key is named, and not another one that begins or ends as it does.
+/// Returns whether `text` contains `key` as a whole word, not as the prefix or suffix of another key.
 pub(crate) fn names(words: &str, key: &str) -> bool {
     let is_end = |byte: Option<&u8>| byte.is_none_or(|byte| matches!(byte, b' ' | b',' | b'"' | b':'));
     words.match_indices(key).any(|(at, _)| {
@@ -80,7 +81,7 @@ pub(crate) fn names(words: &str, key: &str) -> bool {
     })
 }
 
-/// A value without the names of its parts.
+/// Strips type and field names from the `Debug` text of a value.
 fn plain(value: &str) -> String {
     if let Some(inner) = unwrapped(value) {
         return plain(inner);
@@ -95,21 +96,21 @@ fn plain(value: &str) -> String {
     }
 }
 
-/// What stands in `Name(…)`, if that is all.
+/// Returns `x` if `text` has the form `Name(x)` with a single field.
 fn unwrapped(text: &str) -> Option<&str> {
     let (name, rest) = text.split_once('(')?;
     let is_name = !name.is_empty() && name.chars().all(char::is_alphanumeric);
     rest.strip_suffix(')').filter(|inner| is_name && split(inner).len() == 1)
 }
 
-/// Name and fields of `Name { … }`.
+/// Splits `Name { … }` into its name and its fields.
 fn braced(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.split_once(" { ")?;
     let fields = rest.strip_suffix(" }").filter(|_| name.chars().all(char::is_alphanumeric))?;
     Some((name, fields))
 }
 
-/// The parts between commas that stand in no brackets and in no quotes.
+/// Splits `text` at the commas that are outside brackets and quotes.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut from, mut depth, mut quoted, mut escaped) = (Vec::new(), 0, 0u32, false, false);
     for (at, byte) in text.bytes().enumerate() {
@@ -136,23 +137,23 @@ mod tests {
     use super::*;
 
     #[derive(Debug)]
-    #[allow(dead_code, reason = "read by Debug")]
+    #[allow(dead_code, reason = "read only by the Debug impl")]
     enum Body {
         Letters(Letter),
     }
     #[derive(Debug)]
-    #[allow(dead_code, reason = "read by Debug")]
+    #[allow(dead_code, reason = "read only by the Debug impl")]
     enum Letter {
         Post { round: Round, to: Option<u32>, text: Text },
         Wait,
     }
     #[derive(Clone, Debug)]
-    #[allow(dead_code, reason = "read by Debug")]
+    #[allow(dead_code, reason = "read only by the Debug impl")]
     struct Round {
         request: Text,
     }
     #[derive(Clone, Debug)]
-    #[allow(dead_code, reason = "read by Debug")]
+    #[allow(dead_code, reason = "read only by the Debug impl")]
     struct Text {
         size: u32,
         words: &'static str,

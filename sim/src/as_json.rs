@@ -1,5 +1,5 @@
-//! Plans inside snapshots, as the text that traces use: their optional fields are left out when they are not there, which
-//! only a format that names its fields can read back.
+//! Serializes plans inside snapshots as JSON, as in traces. Plans omit absent optional fields, which only a
+//! self-describing format can read back.
 
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;

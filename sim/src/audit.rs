@@ -1,11 +1,13 @@
-//! Did the faults do anything? Per kind: how many were planned, how many began, and how often one changed what happened.
+//! Coverage audit: for each fault kind, how many faults were planned, how many fired, and how often one affected the
+//! run.
 //!
-//! A fault that is switched on and never matters tests nothing; a sweep says so. Rare branches report themselves as
-//! marks, and are counted here too: those of the core ([`quorate_core::marks`]) and a few of the simulator's own. Since
-//! all of them are known beforehand, a sweep can say which were never taken.
+//! A fault that is enabled but never has an effect tests nothing, and a sweep reports it. Rare branches are
+//! instrumented as coverage points and counted here too: those of the core and a few of the simulator's own. All of
+//! them are known in advance, so a sweep can list those it never reached.
 //!
-//! A few thousand seeds take every branch, and bugs stay hidden all the same. So it is also counted in which *situations* each was
-//! taken: while which kind of fault was in progress, and by a node in which role. That number goes on growing.
+//! A few thousand seeds reach every coverage point while bugs remain hidden. The audit therefore also counts the
+//! *situations* in which each was reached: pairs of an active fault kind and the node's role. That number keeps growing
+//! with more seeds.
 
 use crate::generate::{DrawOptions, Scenario};
 use crate::oracle::DECEIVED;
@@ -15,65 +17,66 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The simulator's own marks: what becomes of machines, and notices that are rare.
+/// The simulator's own coverage points: machine lifecycle events and rare notices.
 pub(crate) const OWN_MARKS: [&str; 18] = [
     DECEIVED,
-    "host: rot has taken the end of a log unnoticed",
+    "host: bit rot truncated a WAL without detection",
     "notice: ready",
     "notice: a peer was refused",
-    "notice: a clock was refused",
-    "notice: a laggard is repaired in the background",
-    "notice: blank",
-    "notice: a node asks to be let in",
-    "host: founded",
+    "notice: a peer's clock was rejected",
+    "notice: a lagging replica is repaired in the background",
+    "notice: a node is fenced",
+    "notice: a node asks to join",
+    "host: bootstrapped",
     "host: recovered",
-    "host: blank",
+    "host: started without an identity",
     "host: the disk failed and the node stopped",
     "host: the store could not be opened",
-    "service: a node was let in",
-    "service: a home of every partition begins to move",
+    "service: a node was admitted",
+    "service: one replica of every partition starts to move",
     "service: a replacement is complete",
-    "service: a move was given up",
-    "service: who stays out is given an empty disk",
+    "service: a move was aborted",
+    "service: a fenced node is given an empty disk",
 ];
 
-/// The counts of one kind.
+/// The counts for one fault kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
-    /// In the plan.
+    /// The number of faults in the plan.
     pub planned: u64,
-    /// Begun.
+    /// The number of faults that fired.
     pub fired: u64,
-    /// Times that it changed what happened.
+    /// The number of times that a fault affected the run.
     pub mattered: u64,
 }
 
-/// What a node is to the others.
+/// A node's role in the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
-    /// It leads the configuration log.
+    /// The Raft leader.
     Leader,
     Member,
-    /// It does not count: not yet, or no more.
+    /// A node that is not serving yet, or is fenced.
     Outsider,
 }
 
-/// Kinds of faults, a bit for each.
+/// A bitmask of fault kinds.
 type Kinds = u64;
 const _: () = assert!(FaultKind::ALL.len() <= Kinds::BITS as usize);
 
-/// Faults that have begun, and until when each is in progress.
+/// The faults that have fired, with the end time of each.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct InProgress(Vec<(Kinds, u64)>);
 
 impl InProgress {
-    /// Clocks may be wrong from the beginning.
+    /// Returns the initial state, in which clock skew is active if the plan has any.
     pub(crate) fn of(plan: &Plan) -> Self {
         let is_skewed = plan.shape.clocks.iter().any(|clock| clock.skew != 0);
         Self(is_skewed.then_some((1 << FaultKind::ClockSkew as u32, u64::MAX)).into_iter().collect())
     }
 
-    /// What has no end of its own lasts while its node is down, and for the time of one request.
+    /// Records that a fault fired. A fault without an end time counts as active for the node's downtime plus one
+    /// request timeout.
     pub(crate) fn begin(&mut self, mut fault: Fault, now: u64, request: u64) {
         let down = fault.down_mut().map_or(0, |down| *down);
         let until = fault.until().unwrap_or(now.saturating_add(down).saturating_add(request));
@@ -86,14 +89,14 @@ impl InProgress {
     }
 }
 
-/// How often a mark was reached, and under which kinds of faults in each role.
+/// The number of times a coverage point was reached and, for each role, the fault kinds active at the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Reach {
     times: u64,
     under: [Kinds; 3],
 }
 
-/// The counts of a run, or of many together.
+/// The fault and coverage counts of one or more runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     counts: Vec<Count>,
@@ -107,7 +110,7 @@ impl Default for Audit {
 }
 
 impl Audit {
-    /// What a plan contains.
+    /// Creates an audit with the planned counts of `plan`.
     pub fn of(plan: &Plan) -> Self {
         let mut audit = Self::default();
         let mut planned = |kind: FaultKind, count: usize| audit.counts[kind as usize].planned += count as u64;
@@ -117,7 +120,7 @@ impl Audit {
         planned(FaultKind::ClientForged, plan.ops.iter().filter(|op| op.forged.is_some()).count());
         planned(FaultKind::ClientGone, plan.ops.iter().filter(|op| op.gone.is_some()).count());
         planned(FaultKind::ClientRetry, plan.ops.iter().filter(|op| op.retry.is_some()).count());
-        // A clock that is wrong from the beginning needs no event.
+        // Initial clock skew has no event, so it counts as fired from the start.
         audit.counts[FaultKind::ClockSkew as usize].fired = skewed as u64;
         audit
     }
@@ -154,40 +157,41 @@ impl Audit {
         }
     }
 
-    /// The counts of each kind, in the order of [`FaultKind::ALL`].
+    /// Returns the counts of each kind, in the order of [`FaultKind::ALL`].
     pub fn kinds(&self) -> impl Iterator<Item = (FaultKind, Count)> + '_ {
         FaultKind::ALL.iter().map(|&kind| (kind, self.counts[kind as usize]))
     }
 
-    /// The counts of one kind.
+    /// The counts for one fault kind.
     pub fn of_kind(&self, kind: FaultKind) -> Count {
         self.counts[kind as usize]
     }
 
-    /// The marks reached, by name.
+    /// Returns the hit count of each coverage point that was reached, by name.
     pub fn marks(&self) -> BTreeMap<&str, u64> {
         self.marks.iter().map(|(mark, reach)| (&**mark, reach.times)).collect()
     }
 
-    /// In how many situations each mark was reached: pairs of a kind of fault in progress and the role of the node (it leads, is
-    /// another member, or does not count). The simulator's own marks have none.
+    /// Returns the number of situations in which each coverage point was reached. A situation is a pair of an active
+    /// fault kind and the node's role (leader, other member, or not serving). The simulator's own coverage points have
+    /// none.
     pub fn situations(&self) -> BTreeMap<&str, u64> {
         let count = |reach: &Reach| reach.under.iter().map(|kinds| u64::from(kinds.count_ones())).sum();
         self.marks.iter().map(|(mark, reach)| (&**mark, count(reach))).collect()
     }
 
-    /// Every mark that there is, in the order of its table.
+    /// Returns all coverage points in table order.
     pub fn all_marks() -> impl Iterator<Item = &'static str> {
         MARKS.iter().copied().chain(OWN_MARKS)
     }
 
-    /// Marks that were never reached.
+    /// Returns the coverage points that were never reached.
     pub fn never_reached(&self) -> Vec<&'static str> {
         Self::all_marks().filter(|mark| !self.marks.contains_key(*mark)).collect()
     }
 
-    /// What a sweep with these options should have done and has not: kinds of faults that were planned and never
-    /// began, and, where everything may be drawn, kinds that were never planned and marks that were never reached.
+    /// Returns the coverage gaps of a sweep with these options: fault kinds that were planned but never fired. With the
+    /// default options, this includes kinds that were never planned and coverage points that were never reached.
     pub fn uncovered(&self, options: &DrawOptions) -> Vec<&'static str> {
         let everything = *options == DrawOptions::of(Scenario::Default);
         let idle = |count: Count| count.fired == 0 && (everything || count.planned > 0);
@@ -195,7 +199,7 @@ impl Audit {
         faults.chain(if everything { self.never_reached() } else { Vec::new() }).collect()
     }
 
-    /// Kinds that were planned and never began: a sweep in which one is left is not to be trusted.
+    /// Returns the fault kinds that were planned but never fired. A sweep that has any should not be trusted.
     pub fn never_fired(&self) -> Vec<FaultKind> {
         self.kinds().filter(|(_, count)| count.planned > 0 && count.fired == 0).map(|(kind, _)| kind).collect()
     }
@@ -207,7 +211,7 @@ mod tests {
     use crate::draw;
     use std::collections::BTreeSet;
 
-    /// A sweep of everything in which each kind has begun and each mark was reached.
+    /// Returns an audit in which every fault kind fired and every coverage point was reached.
     fn full() -> Audit {
         let mut audit = Audit::default();
         audit.counts.fill(Count { planned: 3, fired: 2, mattered: 1 });
@@ -223,7 +227,7 @@ mod tests {
         audit.counts[FaultKind::Rot as usize].fired = 0;
         assert_eq!(audit.uncovered(&options), ["rot"]);
         audit.counts[FaultKind::Rot as usize].planned = 0;
-        assert_eq!(audit.uncovered(&options), ["rot"], "what everything should have is missed");
+        assert_eq!(audit.uncovered(&options), ["rot"], "a default sweep must cover kinds that were never planned");
         assert_eq!(audit.uncovered(&DrawOptions::of(Scenario::Network)), Vec::<&str>::new());
         let mut audit = full();
         let mark = MARKS[7];
@@ -257,12 +261,12 @@ mod tests {
 
     fn sources(folder: &std::path::Path) -> String {
         let mut text = String::new();
-        for entry in std::fs::read_dir(folder).expect("a folder of sources") {
-            let path = entry.expect("an entry").path();
+        for entry in std::fs::read_dir(folder).expect("the source directory is readable") {
+            let path = entry.expect("the directory entry is readable").path();
             if path.is_dir() {
                 text.push_str(&sources(&path));
             } else if path.file_name().is_some_and(|name| name != "coverage.rs" && name != "audit.rs") {
-                text.push_str(&std::fs::read_to_string(path).expect("a source"));
+                text.push_str(&std::fs::read_to_string(path).expect("the source file is readable"));
             }
         }
         text
@@ -270,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_marks_of_the_tables_are_those_of_the_branches() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a workspace");
         let core = sources(&root.join("core/src"));
         let branches: BTreeSet<&str> =
             core.split("sometimes!(").skip(1).filter_map(|call| call.split('"').nth(1)).collect();

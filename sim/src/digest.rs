@@ -1,11 +1,12 @@
-//! One number that says whether two runs were the same: a fold over everything that happened.
+//! Run digest: a 64-bit hash of everything that happened, used to check that two runs were identical.
 //!
-//! Folded multiplication (the mixing step of wyhash): two words cost one multiplication, so it can be always on.
+//! It uses folded multiplication (the mixing step of wyhash). Two words cost one multiplication, which is cheap enough
+//! to leave always on.
 
 use quorate_core::types::version::Content;
 use serde::{Deserialize, Serialize};
 
-/// The fold so far.
+/// The running hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest(u64);
 
@@ -16,25 +17,25 @@ impl Default for Digest {
 }
 
 impl Digest {
-    /// Takes two words in.
+    /// Mixes two words into the hash.
     pub(crate) fn fold(&mut self, a: u64, b: u64) {
         let wide = u128::from(self.0 ^ a ^ 0x9e37_79b9_7f4a_7c15) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
-        // Added, so that a factor of zero does not wipe out what came before.
+        // Add the previous state, so that a zero factor does not erase it.
         self.0 = ((wide as u64) ^ ((wide >> 64) as u64)).wrapping_add(self.0.rotate_left(23)).wrapping_add(a);
     }
 
-    /// The number.
+    /// Returns the current hash.
     pub(crate) fn value(self) -> u64 {
         self.0
     }
 }
 
-/// What stands for a value; 0 is kept for "nothing".
+/// Hashes a value. Never returns 0, which is reserved for "no value".
 pub(crate) fn value_hash(value: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(value).max(1)
 }
 
-/// What stands for a content.
+/// Hashes a value or tombstone. A tombstone hashes to 0.
 pub(crate) fn content_hash(content: &Content) -> u64 {
     match content {
         Content::Value(value) => value_hash(value),
@@ -60,6 +61,10 @@ mod tests {
             assert_ne!(of(other), base, "{other:?}");
         }
         let zeroing = 0xe703_7ed1_a0b4_28db;
-        assert_ne!(of(&[(1, 1), (5, zeroing)]), of(&[(2, 1), (5, zeroing)]), "a zero factor forgets nothing");
+        assert_ne!(
+            of(&[(1, 1), (5, zeroing)]),
+            of(&[(2, 1), (5, zeroing)]),
+            "a zero factor must not erase the earlier state"
+        );
     }
 }

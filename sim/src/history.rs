@@ -1,4 +1,4 @@
-//! What clients did and saw.
+//! The client history of a run: each operation and its outcome.
 
 use bytes::Bytes;
 use quorate_core::types::id::NodeId;
@@ -6,47 +6,47 @@ use quorate_core::types::version::Version;
 use quorate_traces::Do;
 use serde::{Deserialize, Serialize};
 
-/// How an operation ended for its client.
+/// The outcome of an operation as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {
-    /// It took effect, or it read.
+    /// The write took effect, or the read returned a result.
     Ok,
-    /// It did not happen and never will.
+    /// The operation did not take effect and never will.
     Failed,
-    /// It may have happened, or may yet.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
 }
 
-/// One client operation, all its attempts together.
+/// One client operation, including all its retries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpRecord {
-    /// Its number in the plan; reads of the last phase follow on.
+    /// The operation's number in the plan. The reads of the final phase continue the numbering.
     pub op: u32,
-    /// Who asked.
+    /// The client that issued the operation.
     pub client: u32,
-    /// Which key, by number in [`crate::Report::keys`].
+    /// The key, as an index into [`crate::Report::keys`].
     pub key: u32,
-    /// What it was to do.
+    /// The kind of operation.
     pub what: Do,
-    /// What was written, or seen.
+    /// The value written or read.
     pub value: Option<Bytes>,
-    /// When it was asked first, in microseconds.
+    /// The time of the first attempt, in microseconds.
     pub invoke: u64,
-    /// When its outcome was known to the client.
+    /// The time at which the client learned the outcome.
     pub ret: Option<u64>,
-    /// How it ended.
+    /// The outcome.
     pub ending: Ending,
-    /// The version that was seen or chosen.
+    /// The version that was read, or assigned to the write.
     pub version: Option<Version>,
-    /// The coordinator of its last attempt.
+    /// The coordinator of the last attempt.
     pub via: NodeId,
-    /// Homes that stand behind the answer.
+    /// The number of replicas that acknowledged the operation.
     pub acks: u8,
-    /// Homes in whose place others do.
+    /// The number of replicas for which a fallback replica acknowledged instead.
     pub hints: u8,
-    /// What a swap compared with: nothing, or a value.
+    /// The value that a compare-and-set expected; `None` if it expected the key to be absent.
     pub expected: Option<Bytes>,
-    /// What made it fail: another value, or nothing.
+    /// For a failed compare-and-set, the state it found: another value, or `Some(None)` for an absent key.
     pub found: Option<Option<Bytes>>,
 }

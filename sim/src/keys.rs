@@ -1,4 +1,4 @@
-//! The keys of a run: what is known of each beforehand, and its number.
+//! The key table of a run: numbers each key of the plan and holds its placement and consistency rules.
 
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
@@ -13,67 +13,67 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Index;
 
-/// What is known of a key before the run.
+/// Information about a key that is computed before the run starts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyFacts {
     /// The key.
     pub(crate) key: Key,
-    /// In which partition of which group it lies.
+    /// The key's group and partition.
     pub(crate) place: (GroupId, PartitionId),
-    /// As people read it.
+    /// The key in printable form.
     pub(crate) name: String,
-    /// Its homes in order, counted from 0.
+    /// The key's replicas in preference order, as zero-based node indexes.
     pub(crate) homes: Vec<u32>,
-    /// Who else may stand in for them.
+    /// The nodes that may act as fallback replicas.
     pub(crate) stand_ins: Vec<u32>,
-    /// Whether it is linearizable by mode.
+    /// Whether the keyspace's mode makes the key linearizable.
     pub(crate) register: bool,
-    /// Where the versions of its writes come from.
+    /// How versions are assigned to writes of the key.
     pub(crate) versions: Versions,
-    /// Whether its history must be linearizable.
+    /// Whether the key's history must be linearizable.
     pub(crate) linearizable: bool,
-    /// The keyspace itself, which says how many homes a level needs.
+    /// The key's keyspace, which defines how many replicas each consistency level requires.
     pub(crate) space: Keyspace,
 }
 
 impl KeyFacts {
-    /// Its row on a home's disk.
+    /// Returns the row under which a replica stores the key.
     pub(crate) fn row(&self) -> Row {
         let (group, partition) = self.place;
         Row::data(group, partition, self.key.clone())
     }
-    /// What one write of it says that it has seen.
+    /// Returns the causal summary that covers the single write `version`.
     pub(crate) fn summary_of(&self, version: Version) -> Summary {
         match self.versions {
             Versions::Clock | Versions::Quorum | Versions::Head => Summary::of(version),
             Versions::Home => Summary::of_event(version),
         }
     }
-    /// Whether a chain keeps it.
+    /// Returns whether the key uses chain replication.
     pub(crate) fn is_chained(&self) -> bool {
         self.versions == Versions::Head
     }
-    /// Copies.
+    /// Returns the replication factor.
     pub(crate) fn n(&self) -> u8 {
         self.homes.len() as u8
     }
-    /// How many of them make a majority.
+    /// Returns the size of a majority of the replicas.
     pub(crate) fn majority(&self) -> u8 {
         self.n() / 2 + 1
     }
 }
 
-/// All keys of a run, by number.
+/// All keys of a run, indexed by key number.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Keys {
     facts: Shared<Vec<KeyFacts>>,
     index: Shared<KeyIndex>,
-    /// Where they lie, in order, each place once.
+    /// The partitions that contain the keys, sorted and deduplicated.
     places: Shared<Vec<(GroupId, PartitionId)>>,
 }
 
 impl Keys {
-    /// The keys of a plan's operations.
+    /// Collects the keys that the operations of `plan` use.
     pub(crate) fn of(plan: &Plan, founding: &Founding) -> Result<Self, String> {
         key_facts(plan, &ClusterState::founded(founding.clone())).map(Self::from)
     }
@@ -86,13 +86,13 @@ impl Keys {
         self.facts.iter()
     }
 
-    /// The partitions in which they lie, each once, in a circle that is entered at the place of this number.
+    /// Yields each partition that contains a key once, starting at index `from` and wrapping around.
     pub(crate) fn places(&self, from: usize) -> impl Iterator<Item = (GroupId, PartitionId)> {
         let (first, rest) = self.places.split_at(from % self.places.len().max(1));
         rest.iter().chain(first).copied()
     }
 
-    /// The number of a key.
+    /// Returns the number of `key`.
     pub(crate) fn number(&self, key: &[u8]) -> usize {
         self.index.find(&self.facts, key)
     }
@@ -113,23 +113,29 @@ impl Index<usize> for Keys {
     }
 }
 
-/// What is known of the keys of a plan's operations, in order.
+/// Computes the information for each key of the plan, in key order.
 fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, String> {
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
     let facts = keys.into_iter().map(|bytes| {
-        let key = Key::new(bytes.clone()).map_err(|error| format!("an operation's key: {error}"))?;
-        let place = cluster.place(&key).ok_or_else(|| format!("key {key} lies in no keyspace"))?;
+        let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
+        let place = cluster.place(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
         let keyspace = place.keyspace;
         let homes = cluster.replicas(place.group, place.partition).homes().map(|home| home.node.0 - 1).collect();
         let matches = |known: &quorate_traces::KeyspacePlan| known.prefix.as_bytes() == &keyspace.prefix[..];
-        let number = plan.shape.cluster.keyspaces.iter().position(matches).expect("it was built from these");
+        let number = plan
+            .shape
+            .cluster
+            .keyspaces
+            .iter()
+            .position(matches)
+            .expect("the cluster's keyspaces were built from the plan");
         let register = keyspace.rules().levels == Levels::Majority;
         let linearizable = register || plan.shape.cluster.keyspaces[number].linearizable;
         if let Some(op) = plan.ops.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
-            // No order of writes explains why it is gone.
-            return Err(format!("op {}: a value that ends cannot be judged as linearizable", op.op));
+            // No ordering of the writes could explain why an expired value disappeared.
+            return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));
         }
         Ok(KeyFacts {
             place: (place.group, place.partition),
@@ -146,17 +152,18 @@ fn key_facts(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyFacts>, Strin
     facts.collect()
 }
 
-/// From keys to their numbers: a table of hashes, since every message asks, and keys can be many and long.
+/// An open-addressing hash table from key to key number. Every message needs a lookup, and keys can be numerous and
+/// long.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct KeyIndex {
-    /// Key numbers, each at its hash or behind it; at least half of the places are free.
+    /// Key numbers, placed by linear probing. At least half of the slots are empty.
     slots: Vec<u32>,
 }
 
 const FREE: u32 = u32::MAX;
 
 impl KeyIndex {
-    /// The index of these keys, which differ.
+    /// Builds the index. The keys must be distinct.
     fn of(keys: &[KeyFacts]) -> Self {
         let mut slots = vec![FREE; (keys.len() * 2).next_power_of_two()];
         let mask = slots.len() - 1;
@@ -170,13 +177,13 @@ impl KeyIndex {
         Self { slots }
     }
 
-    /// The number of a key.
+    /// Returns the number of `key`.
     fn find(&self, keys: &[KeyFacts], key: &[u8]) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash(key) & mask;
         loop {
             let number = self.slots[at];
-            assert!(number != FREE, "every key of a run is in its plan");
+            assert!(number != FREE, "key does not occur in the run's plan");
             if keys[number as usize].key.bytes()[..] == *key {
                 return number as usize;
             }

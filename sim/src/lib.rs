@@ -1,24 +1,23 @@
-//! A whole cluster in one thread: one seed, one virtual clock, and everything that can break.
+//! Deterministic simulator: runs a whole cluster in one thread, with one seed, a virtual clock and fault injection.
 //!
-//! [`plan::draw`] makes a [`Plan`] from a seed, [`run`] makes a [`Report`] from a plan. A plan is data: it can be written
-//! down, made smaller record by record, and run again by a build whose generator draws differently.
+//! [`draw`] generates a [`Plan`] from a seed, and [`run`] executes a plan and returns a [`Report`]. A plan is plain
+//! data. It can be saved, shrunk record by record, and replayed by a build with a different generator.
 //!
-//! Begin with [`run`], then `world/mod.rs`: the loop, and the only file that every other one is about.
+//! Start reading at [`run`], then the event loop in `world/mod.rs`, which everything else supports.
 //!
-//! | folder or file | lives there |
+//! | directory or file | contents |
 //! |---|---|
-//! | plan.rs, plan/ | drawing plans: scenarios, and the swarm of what each seed switches on |
-//! | run.rs, report.rs, keys.rs, history.rs | one run, from a plan to a report; its keys, and what clients saw of them |
+//! | generate/ | plan generation: scenarios, and the swarm of features that each seed enables |
+//! | run.rs, report.rs, keys.rs, history.rs | one run from plan to report, its keys, and the client history |
 //! | node_settings.rs | timeouts that differ between nodes |
-//! | world/ | the loop, and what it turns: machines, network, clients, faults, the two phases |
-//! | oracle/ | what must be true: one file per promise |
-//! | deed.rs | what follows from an event, in words |
-//! | walk/ | a run that is saved, walked through in both directions, stopped at an event, led into other futures |
-//! | explain/ | a failure made small, and why it happened |
-//! | sweep/ | many seeds, and the sum of what they found |
-//! | exhaustive/ | every schedule of a few operations or elections, breadth first |
-//! | rng.rs, digest.rs, audit.rs | chance, proof of sameness, and whether the faults did anything |
-//! | table.rs, as_json.rs | rows that cloned worlds share until one of them changes them; values that only JSON can hold |
+//! | world/ | the event loop and its parts: machines, network, clients, faults, the two phases |
+//! | oracle/ | the checkers, one file per property |
+//! | debug/ | the time-travel debugger (snapshots, stepping both ways, breakpoints, branches) and descriptions of actions |
+//! | explain/ | shrinking and explaining failures |
+//! | sweep/ | runs of many seeds, and their summary |
+//! | exhaustive/ | breadth-first search of all schedules of a few operations or elections |
+//! | rng.rs, digest.rs, audit.rs | random streams, determinism digests, and fault and branch coverage |
+//! | table.rs, as_json.rs | copy-on-write tables for cloned worlds; JSON encoding of plans in snapshots |
 #![forbid(unsafe_code)]
 
 mod action;
@@ -56,13 +55,13 @@ pub use run::{EVENTS_MAX, record, run, run_until};
 pub use sweep::{runner, summary};
 pub use world::machine::disk;
 
-/// Wall time for budgets, handed in by whoever may look at a clock; a run never does.
+/// A source of real time for budgets, supplied by the caller. A run itself never reads a real clock.
 pub trait Stopwatch: Sync {
-    /// Milliseconds since some start.
+    /// Returns the milliseconds since an arbitrary start.
     fn elapsed_ms(&self) -> u64;
 }
 
-/// A hash of the sources that determine a simulated run: `quorate-core`, `quorate-traces` and this crate.
+/// Returns a hash of the sources that determine a simulated run: `quorate-core`, `quorate-traces` and this crate.
 ///
 /// Digests and saved state are comparable only between builds with the same fingerprint.
 pub fn build_fingerprint() -> String {

@@ -1,7 +1,7 @@
 //! Per-node lease and election timeouts, for plans with [`Patience::LEASE_PER_NODE`].
 //!
-//! Every process draws its own values, so nodes disagree with each other and with their own previous run. Most draw the
-//! same pair, since leases are granted only among nodes that agree.
+//! Each process start generates its own values, so a node may disagree with its peers and with its own previous run.
+//! Most get the same pair, because leases are granted only between nodes that agree.
 
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::config::Config;
@@ -11,7 +11,7 @@ use quorate_traces::{Patience, Shape};
 /// Lease lengths, in sixths of the plan's election timeout.
 const LEASE_SIXTHS: [u64; 4] = [1, 5, 20, 60];
 
-/// The shortest lease that any node of the plan may use, in microseconds; 0 if none does.
+/// Returns the shortest lease that any node of the plan may use, in microseconds, or 0 if leases are off.
 pub(crate) fn shortest_lease(patience: &Patience) -> u64 {
     match patience.lease {
         Patience::LEASE_PER_NODE => patience.election.saturating_mul(LEASE_SIXTHS[0]) / 6,
@@ -19,7 +19,7 @@ pub(crate) fn shortest_lease(patience: &Patience) -> u64 {
     }
 }
 
-/// The configuration of the process that starts on machine `node` after `generation` earlier ones.
+/// Generates the configuration of the process that starts on machine `node` after `generation` earlier starts.
 pub(crate) fn draw(shape: &Shape, shared: &Config, node: usize, generation: u32) -> Config {
     if shape.patience.lease != Patience::LEASE_PER_NODE {
         return shared.clone();

@@ -1,4 +1,4 @@
-//! What a run, and a sweep, have to say.
+//! The report of a simulation run.
 
 use crate::audit::Audit;
 use crate::history::OpRecord;
@@ -7,46 +7,46 @@ use crate::oracle::Violation;
 use quorate_traces::{Checkpoint, VerdictWord};
 use serde::{Deserialize, Serialize};
 
-/// What a run came to. Plain data.
+/// The result of one run, as plain data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The scenario.
+    /// The name of the scenario.
     pub scenario: String,
     /// The seed.
     #[serde(with = "quorate_traces::names::seed")]
     pub seed: u64,
-    /// In one word.
+    /// The overall verdict.
     pub verdict: VerdictWord,
-    /// The promises that were broken, the first one first.
+    /// The property violations, in the order in which they were found.
     pub violations: Vec<Violation>,
-    /// The fold over everything that happened.
+    /// The hash of everything that happened in the run.
     #[serde(with = "quorate_traces::names::digest")]
     pub digest: u64,
-    /// How many events there were.
+    /// The number of events processed.
     pub events: u64,
-    /// How many of them were messages.
+    /// The number of events that were message deliveries.
     pub deliveries: u64,
-    /// How long it took in virtual time, in microseconds.
+    /// The duration of the run in simulated time, in microseconds.
     pub sim_time: u64,
-    /// Which faults fired and mattered, which marks were reached.
+    /// The faults that fired and had an effect, and the coverage points that were reached.
     pub audit: Audit,
-    /// What the clients did and saw.
+    /// The client operations and their outcomes.
     pub history: Vec<OpRecord>,
-    /// The fold on the way.
+    /// Intermediate values of the digest.
     pub checkpoints: Vec<Checkpoint>,
-    /// Directives of the plan that met their message.
+    /// The number of the plan's directives that matched a message.
     pub directives_matched: u64,
-    /// Names of the keys that [`OpRecord::key`] numbers.
+    /// The key names, indexed by [`OpRecord::key`].
     pub keys: Vec<String>,
 }
 
 impl Report {
-    /// The first broken promise.
+    /// Returns the first violation.
     pub fn first(&self) -> Option<&Violation> {
         self.violations.first()
     }
 
-    /// Which failures are of one kind: the property and the class of the key (its keyspace's prefix).
+    /// Returns a string that groups similar failures: the violated property and the prefix of the key's keyspace.
     pub fn signature(&self) -> Option<String> {
         let first = self.first()?;
         let class = first.key.as_deref().map(|key| key.split_inclusive('/').next().unwrap_or("").to_owned());
@@ -56,7 +56,7 @@ impl Report {
         })
     }
 
-    /// A run that could not be: its plan contradicts itself.
+    /// Creates the report of a run that could not start because its plan is inconsistent.
     pub(crate) fn impossible(seed: u64, scenario: &str, violation: Violation) -> Self {
         Self {
             scenario: scenario.to_owned(),

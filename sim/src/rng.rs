@@ -1,21 +1,21 @@
-//! Chance, split into named streams: one per purpose, link, disk and client.
+//! Deterministic randomness, split into independent streams: one per purpose, link, disk and client.
 //!
-//! Each stream is a ChaCha8 generator of its own, so taking one fault out of a plan leaves every draw of every other
-//! stream where it was; without that, shrinking a failing run would change it beyond recognition.
+//! Each stream is its own ChaCha8 generator, so removing a fault from a plan does not change the values of any other
+//! stream. Without this, shrinking a failing run would turn it into an unrelated run.
 //!
-//! Sampling is our own, in integers, and pinned by test vectors below: a recorded run must outlive the random number
-//! libraries' changes of heart. A message's fate is one word of its link's stream, whatever is switched on, and
-//! [`Dice`] splits that word into as many throws as are needed.
+//! Sampling is implemented here, in integer arithmetic, and pinned by test vectors, so that recorded runs survive
+//! changes in the random number libraries. Each message consumes exactly one word of its link's stream, whichever
+//! faults are enabled, and [`SplitMix`] expands that word into as many values as are needed.
 
 use quorate_traces::Latency;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// What a stream is for.
+/// The purpose of a random stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The order of events at one time.
+    /// The order of simultaneous events.
     Ties = 1,
     /// One directed link.
     Link = 2,
@@ -23,52 +23,52 @@ pub(crate) enum Purpose {
     Disk = 3,
     /// Client latencies.
     Client = 4,
-    /// A node's own generator.
+    /// A node's own RNG.
     Node = 5,
-    /// Drawing plans: shape.
+    /// Plan generation: the cluster topology.
     Shape = 6,
-    /// Drawing plans: operations.
+    /// Plan generation: client operations.
     Ops = 7,
-    /// Drawing plans: faults.
+    /// Plan generation: faults.
     Faults = 8,
-    /// Drawing plans: the configuration service.
+    /// Plan generation: the configuration service.
     Service = 9,
-    /// Drawing plans: keys of siblings.
+    /// Plan generation: keys with siblings.
     Siblings = 10,
-    /// Drawing plans: what is kept for homes that were away.
+    /// Plan generation: hinted handoff.
     Hints = 11,
-    /// Drawing plans: values that end.
+    /// Plan generation: TTLs.
     Ends = 12,
-    /// Levels that count by regions.
+    /// Plan generation: region-aware consistency levels.
     Regions = 13,
-    /// Readers who say what they have seen.
+    /// Plan generation: reads that carry a session context.
     Sessions = 14,
-    /// Drawing plans: runs that only fall apart.
+    /// Plan generation: runs whose only fault is a network split.
     CutOff = 15,
-    /// Drawing plans: what seldom comes together.
+    /// Plan generation: rare combinations of faults.
     Together = 16,
-    /// Drawing plans: as which scenario a default seed is drawn.
+    /// Plan generation: the scenario that a default seed is generated as.
     Mix = 17,
-    /// Drawing plans: counters that have come far, and who reads in the end.
+    /// Plan generation: large initial counters, and the readers of the final phase.
     Aged = 18,
-    /// Drawing plans: keys that chains keep.
+    /// Plan generation: chain-replicated keys.
     Chains = 19,
-    /// Drawing plans: how much nodes take in at a time.
+    /// Plan generation: the nodes' admission limits.
     Load = 20,
-    /// Drawing plans: members that are away one at a time.
+    /// Plan generation: members that fail one at a time.
     Gossip = 21,
-    /// Drawing plans: voters whose logs and terms differ.
+    /// Plan generation: voters with divergent logs and terms.
     Rivals = 22,
-    /// The timeouts of each process, where a plan leaves them open.
+    /// The timeouts of each process, if the plan does not fix them.
     NodeSettings = 23,
 }
 
-/// A stream of chance.
+/// An independent stream of random numbers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stream(ChaCha8Rng);
 
 impl Stream {
-    /// The stream of this seed for this purpose; `index` tells links, disks and clients apart.
+    /// Creates the stream for `seed` and `purpose`. `index` distinguishes links, disks and clients.
     pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Self {
         let mut key = [0; 32];
         let mut dice = Dice(seed);
@@ -81,23 +81,23 @@ impl Stream {
         Self(rng)
     }
 
-    /// 64 bits.
+    /// Returns 64 random bits.
     pub(crate) fn word(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// 32 bits.
+    /// Returns 32 random bits.
     pub(crate) fn half_word(&mut self) -> u32 {
         self.0.next_u32()
     }
 
-    /// A number below `n`, each as likely.
+    /// Returns a uniform number in `0..n`.
     ///
     /// # Panics
     /// If `n` is 0.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        assert!(n > 0, "nothing is below 0");
-        // Lemire 2019: multiply, and reject the few words that would be counted once too often.
+        assert!(n > 0, "the upper bound must be positive");
+        // Lemire 2019: multiply, and reject the few words that would bias the result.
         let threshold = n.wrapping_neg() % n;
         loop {
             let wide = u128::from(self.word()) * u128::from(n);
@@ -107,23 +107,23 @@ impl Stream {
         }
     }
 
-    /// A number from `min` to `max`, both included.
+    /// Returns a uniform number in `min..=max`.
     pub(crate) fn between(&mut self, min: u64, max: u64) -> u64 {
         assert!(min <= max);
         min + self.below(max - min + 1)
     }
 
-    /// True one time in `n`.
+    /// Returns `true` with probability 1/`n`.
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// One of these, each as likely.
+    /// Returns a uniformly chosen element of `from`.
     pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len() as u64) as usize]
     }
 
-    /// A number between the two, each order of magnitude as likely.
+    /// Returns a number in `min..=max`, with each binary order of magnitude equally likely.
     pub(crate) fn decades(&mut self, min: u64, max: u64) -> u64 {
         assert!(min >= 1 && min <= max);
         let (low, high) = (min.ilog2(), max.ilog2());
@@ -132,25 +132,25 @@ impl Stream {
         self.between(floor.max(min), ceiling.min(max))
     }
 
-    /// Puts them in a random order.
+    /// Shuffles `items` in place.
     pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
         for at in (1..items.len()).rev() {
             items.swap(at, self.below(at as u64 + 1) as usize);
         }
     }
 
-    /// One wait.
+    /// Samples a delay from `latency`.
     pub(crate) fn latency(&mut self, latency: &Latency) -> u64 {
         Dice(self.word()).latency(latency)
     }
 }
 
-/// Throws that all follow from one word (SplitMix64; Steele, Lea, Flood 2014).
+/// A small generator seeded by one word (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dice(pub u64);
 
 impl Dice {
-    /// 64 bits.
+    /// Returns 64 random bits.
     pub(crate) fn word(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let word = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -158,18 +158,18 @@ impl Dice {
         word ^ (word >> 31)
     }
 
-    /// A number below `n`; for the small `n` of a simulation the bias is far below one in a billion.
+    /// Returns a number in `0..n`. For the small `n` that simulations use, the bias is far below one in a billion.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        assert!(n > 0, "nothing is below 0");
+        assert!(n > 0, "the upper bound must be positive");
         ((u128::from(self.word()) * u128::from(n)) >> 64) as u64
     }
 
-    /// True so many times in a million.
+    /// Returns `true` with a probability of `per_million` in a million.
     pub(crate) fn chance(&mut self, per_million: u32) -> bool {
         per_million > 0 && self.below(1_000_000) < u64::from(per_million)
     }
 
-    /// One wait.
+    /// Samples a delay from `latency`.
     pub(crate) fn latency(&mut self, latency: &Latency) -> u64 {
         match *latency {
             Latency::Uniform { min, max } => min + self.below(max.saturating_sub(min).saturating_add(1)),
@@ -182,7 +182,8 @@ impl Dice {
         }
     }
 
-    /// -ln(U) times `mean`, in integers: leading zeros count whole halvings, the rest is interpolated.
+    /// Computes `-ln(U) * mean` in integers. Leading zeros give the integer part of the binary logarithm; the fraction
+    /// is interpolated.
     fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2_BITS_16: u128 = 45_426;
         let word = self.word() | 1;
@@ -198,7 +199,7 @@ impl Dice {
 mod tests {
     use super::*;
 
-    /// A change here breaks every recorded seed: these vectors are the contract.
+    /// Any change to these vectors invalidates every recorded seed.
     #[test]
     fn sampling_is_pinned() {
         let mut stream = Stream::new(7, Purpose::Link, 3);
@@ -210,7 +211,7 @@ mod tests {
         let tails: Vec<u64> =
             (0..4).map(|_| dice.latency(&Latency::HeavyTail { min: 10, unit: 100, max: 10_000 })).collect();
         let found = format!("{words:x?} {below:?} {latencies:?} {tails:?}");
-        assert_eq!(found, PINNED, "the generator draws other numbers than it did");
+        assert_eq!(found, PINNED, "the generator's output has changed, which invalidates recorded seeds");
     }
 
     const PINNED: &str = "[3af7f1018c8a5a15, bcedd4044a9c2df9, e21908fe141df381] [6, 5, 5, 3, 7] \

@@ -1,4 +1,4 @@
-//! One run, from a plan to a report.
+//! Runs one plan and produces its report.
 
 use crate::oracle::{Property, Violation};
 use crate::report::{Report, key_names};
@@ -7,25 +7,25 @@ use quorate_core::types::id::NodeId;
 use quorate_traces::{Act, Directive, NodeTrace, Plan, VerdictWord};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Beyond so many events a run has got stuck in a loop.
+/// The event limit of a run. A run that reaches it is considered livelocked.
 pub const EVENTS_MAX: u64 = 5_000_000;
 
-/// Runs a plan. The same plan gives the same report, in any process, build and machine.
+/// Runs a plan. The same plan gives the same report in any process, in any build and on any machine.
 ///
-/// A panic of the node, the store or the simulator is a broken promise like any other.
+/// A panic in a node, the store or the simulator is reported as a violation like any other.
 pub fn run(plan: &Plan) -> Report {
     run_until(plan, EVENTS_MAX)
 }
 
-/// Runs a plan for at most so many events; a run that ends so early is not judged as a whole.
+/// Runs a plan for at most `events_max` events. A run that is cut short skips the end-of-run checks.
 pub fn run_until(plan: &Plan, events_max: u64) -> Report {
-    run_unless(plan, events_max, &|| false).expect("nobody stops it")
+    run_unless(plan, events_max, &|| false).expect("the run is never cancelled")
 }
 
-/// Whoever runs a plan can stop it after so many events at the latest.
+/// The number of events between checks for cancellation.
 const SLICE_EVENTS: u64 = 8_192;
 
-/// The same, unless it is to stop before its end: then there is nothing to report.
+/// Like `run_until`, but returns `None` if `is_cancelled` returns `true` before the run ends.
 pub(crate) fn run_unless(plan: &Plan, events_max: u64, is_to_stop: &dyn Fn() -> bool) -> Option<Report> {
     let mut world = match caught(plan.shape.seed, || World::new(plan)) {
         Ok(Ok(world)) => world,
@@ -37,7 +37,7 @@ pub(crate) fn run_unless(plan: &Plan, events_max: u64, is_to_stop: &dyn Fn() -> 
     };
     let mut until = 0;
     let ended = caught(plan.shape.seed, || {
-        // Fewer events than it may have: there are no more.
+        // If a slice ends with fewer events than it was allowed, the event queue is empty.
         while world.events == until && until < events_max && !world.is_over() && !is_to_stop() {
             until = events_max.min(until + SLICE_EVENTS);
             world.run(until);
@@ -47,7 +47,7 @@ pub(crate) fn run_unless(plan: &Plan, events_max: u64, is_to_stop: &dyn Fn() -> 
         Err(violation) => world.cx.violations.push(Violation { at: world.cx.now, ..*violation }),
         Ok(()) if world.events == until && until < events_max && !world.is_over() => return None,
         Ok(()) if world.events >= EVENTS_MAX => {
-            let words = format!("{EVENTS_MAX} events, and no end in sight: something goes round in circles");
+            let words = format!("the run did not finish within {EVENTS_MAX} events: probable livelock");
             let at = world.cx.now;
             world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
         }
@@ -56,11 +56,12 @@ pub(crate) fn run_unless(plan: &Plan, events_max: u64, is_to_stop: &dyn Fn() -> 
     Some(finish(plan, world))
 }
 
-/// Runs a plan and notes what its rates did to single messages, as directives that do the same without the rates.
+/// Runs a plan and records what its random fault rates did to individual messages. The returned directives have the
+/// same effect without the rates.
 pub(crate) fn decisions(plan: &Plan) -> Vec<Directive> {
     let Ok(mut world) = World::new(plan) else { return Vec::new() };
     world.hosts.network.noted = Some(Vec::new());
-    // What was noted up to a panic is what led there.
+    // After a panic, the decisions recorded so far are the ones that led to it.
     let _ = caught(plan.shape.seed, || world.run(EVENTS_MAX));
     let noted = world.hosts.network.noted.take().unwrap_or_default();
     let directive = |(name, act, by): (crate::world::network::Name, Act, u64)| {
@@ -70,7 +71,7 @@ pub(crate) fn decisions(plan: &Plan) -> Vec<Directive> {
     noted.into_iter().map(directive).collect()
 }
 
-/// Runs a plan and records the life of one node, from its last start on.
+/// Runs a plan and records the inputs and effects of `node` since its last start.
 pub fn record(plan: &Plan, node: NodeId) -> (Report, Option<NodeTrace>) {
     let mut world = match World::new(plan) {
         Ok(world) => world,
@@ -92,7 +93,7 @@ pub(crate) fn caught<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Box<Vio
         let words = match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
             (Some(words), _) => (*words).to_owned(),
             (None, Some(words)) => words.clone(),
-            (None, None) => "a panic without words".to_owned(),
+            (None, None) => "panic without a message".to_owned(),
         };
         let words = format!("panicked with seed {seed:#x}: {words}");
         Box::new(Violation { property: Property::NoPanic, key: None, words, at: 0, ops: vec![] })

@@ -1,15 +1,16 @@
-//! A table of rows that clones share: worlds are cloned for snapshots and branches, and most rows differ in none of them.
+//! A copy-on-write table. Worlds are cloned for snapshots and branches, and most rows are the same in all clones.
 //!
-//! Rows lie in chunks. The first change in a chunk after a clone copies that chunk alone; who reads copies nothing.
+//! Rows are stored in chunks. The first write to a chunk after a clone copies only that chunk; reads copy nothing.
 //!
-//! A world stays in its thread, so chunks are counted without atomics: an event changes a dozen rows, and each change asks.
+//! A world never leaves its thread, so chunks use `Rc` rather than atomic reference counts: an event changes about a
+//! dozen rows, and each change checks the count.
 
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
-/// Rows by number, in chunks of so many.
+/// Rows indexed by number and stored in chunks of `CHUNK` rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<T, const CHUNK: usize = 64> {
     chunks: Vec<Rc<Vec<T>>>,
@@ -22,24 +23,24 @@ impl<T, const CHUNK: usize> Default for Table<T, CHUNK> {
 }
 
 impl<T, const CHUNK: usize> Table<T, CHUNK> {
-    /// How many rows there are.
+    /// Returns the number of rows.
     pub(crate) fn len(&self) -> usize {
         self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.len())
     }
 
-    /// A row, if there is one of this number.
+    /// Returns the row at index `row`, if it exists.
     pub(crate) fn get(&self, row: usize) -> Option<&T> {
         self.chunks.get(row / CHUNK)?.get(row % CHUNK)
     }
 
-    /// All rows in order.
+    /// Iterates over all rows in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 }
 
 impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
-    /// So many equal rows; they take room only as they change.
+    /// Creates a table of `rows` copies of `row`. The chunks share memory until they are modified.
     pub(crate) fn of(row: T, rows: usize) -> Self {
         let full = Rc::new(vec![row; CHUNK.min(rows)]);
         let mut chunks = vec![full; rows.div_ceil(CHUNK)];
@@ -49,7 +50,7 @@ impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
         Self { chunks }
     }
 
-    /// One more row.
+    /// Appends a row.
     pub(crate) fn push(&mut self, row: T) {
         match self.chunks.last_mut() {
             Some(last) if last.len() < CHUNK => Rc::make_mut(last).push(row),
@@ -57,7 +58,7 @@ impl<T: Clone, const CHUNK: usize> Table<T, CHUNK> {
         }
     }
 
-    /// All rows in order, to be changed.
+    /// Iterates mutably over all rows in order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.chunks.iter_mut().flat_map(|chunk| Rc::make_mut(chunk).iter_mut())
     }

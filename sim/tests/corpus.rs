@@ -1,4 +1,4 @@
-//! The committed traces: each comes to what it says, and the page that lists them is up to date.
+//! Checks that every committed trace gives its expected result, and that the corpus index is up to date.
 
 use quorate_sim::failure::{Circumstances, block, trace};
 use quorate_sim::generate::Scenario;
@@ -13,7 +13,7 @@ fn folder() -> &'static Path {
 
 #[test]
 fn every_committed_trace_comes_to_what_it_says() {
-    let traces = load_all(folder()).expect("the corpus can be read");
+    let traces = load_all(folder()).expect("the corpus is readable");
     assert!(traces.len() >= 4);
     for committed in &traces {
         let trace = &committed.trace;
@@ -31,13 +31,16 @@ fn every_committed_trace_comes_to_what_it_says() {
     let crash = |committed: &quorate_traces::corpus::Committed| {
         committed.trace.plan.faults.iter().any(|record| record.fault.kind() == FaultKind::Crash)
     };
-    assert!(traces.iter().any(crash), "a crash is among what is replayed");
+    assert!(traces.iter().any(crash), "the corpus includes a crash");
 }
 
 #[test]
 fn a_failure_names_the_fact_that_explains_it() {
-    let traces = load_all(folder()).expect("the corpus can be read");
-    let broken = traces.iter().find(|committed| committed.trace.name == "unsafe-quorum").expect("it is kept");
+    let traces = load_all(folder()).expect("the corpus is readable");
+    let broken = traces
+        .iter()
+        .find(|committed| committed.trace.name == "unsafe-quorum")
+        .expect("the corpus includes the unsafe-quorum trace");
     let text = block(&broken.trace.plan, &run(&broken.trace.plan), &Circumstances::default());
     let fact = "when n2 answered op 37, n1 and n3 held what op 33 wrote; it was lost on its way to n2 (partition)";
     assert!(text.contains(fact), "{text}");
@@ -45,7 +48,7 @@ fn a_failure_names_the_fact_that_explains_it() {
 
 #[test]
 fn the_corpus_stays_small() {
-    let traces = load_all(folder()).expect("the corpus can be read");
+    let traces = load_all(folder()).expect("the corpus is readable");
     for committed in &traces {
         assert!(committed.bytes <= TRACE_BYTES_MAX, "{} has {} bytes", committed.trace.name, committed.bytes);
     }
@@ -54,29 +57,33 @@ fn the_corpus_stays_small() {
 
 #[test]
 fn the_page_that_lists_them_is_up_to_date() {
-    let page = index(&load_all(folder()).expect("the corpus can be read"));
+    let page = index(&load_all(folder()).expect("the corpus is readable"));
     let file = folder().join("README.md");
     if std::env::var_os("QUORATE_WRITE_INDEX").is_some() {
-        std::fs::write(&file, &page).expect("the page can be written");
+        std::fs::write(&file, &page).expect("the index is writable");
     }
-    assert_eq!(std::fs::read_to_string(&file).unwrap_or_default(), page, "see the page's own first paragraph");
+    assert_eq!(
+        std::fs::read_to_string(&file).unwrap_or_default(),
+        page,
+        "the index is out of date; rerun this test with QUORATE_WRITE_INDEX=1"
+    );
 }
 
 #[test]
 fn a_trace_needs_no_generator() {
-    // What the same seed draws when the generator is asked for something else, as another version of it might.
+    // Different options simulate a different version of the generator.
     let other = DrawOptions { ops: Some(7), ..DrawOptions::default() };
     for seed in 0..10 {
         let plan = draw(seed, &DrawOptions::default());
         assert_ne!(draw(seed, &other), plan);
         let report = run(&plan);
         let trace = trace("kept", "", &plan, &report, Origin { seed, ..Origin::default() });
-        let again = PlanTrace::read(&trace.write()).expect("what is written can be read");
+        let again = PlanTrace::read(&trace.write()).expect("a written trace can be read back");
         assert_eq!(run(&again.plan), report);
     }
-    // The committed traces were drawn by generators of their own days, and none of them is what its seed draws now.
-    for committed in load_all(folder()).expect("the corpus can be read") {
-        let scenario = Scenario::from_name(&committed.trace.plan.scenario).expect("a scenario that still exists");
+    // The committed traces came from older generators, so none equals the plan that its seed generates now.
+    for committed in load_all(folder()).expect("the corpus is readable") {
+        let scenario = Scenario::from_name(&committed.trace.plan.scenario).expect("the scenario still exists");
         assert_ne!(draw(committed.trace.origin.seed, &DrawOptions::of(scenario)), committed.trace.plan);
     }
 }

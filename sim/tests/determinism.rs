@@ -1,4 +1,5 @@
-//! The same seed gives the same run: twice in one process, in another process, written down and read back.
+//! Determinism tests: a seed gives the same run within one process, in another process, and after a round trip through
+//! a trace file.
 
 use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
 use quorate_core::{Effect, Effects};
@@ -20,7 +21,7 @@ fn digests() -> String {
     text
 }
 
-/// Not a test of its own: what the other process prints.
+/// Not a test by itself: prints the digests when run as the child process.
 #[test]
 fn child_prints_its_digests() {
     if std::env::var_os(CHILD).is_some() {
@@ -31,14 +32,14 @@ fn child_prints_its_digests() {
 #[test]
 fn a_seed_gives_one_digest_in_two_processes() {
     let here = digests();
-    let program = std::env::current_exe().expect("a test knows its binary");
+    let program = std::env::current_exe().expect("the test binary's path is available");
     let mut child = Command::new(program);
     child.args(["child_prints_its_digests", "--exact", "--nocapture"]).env(CHILD, "1");
     let output = child.output().expect("the test binary runs");
     let there = String::from_utf8_lossy(&output.stdout);
     assert!(here.lines().count() == 180);
     for line in here.lines() {
-        assert!(there.contains(line), "another process did not print: {line}");
+        assert!(there.contains(line), "the child process did not print: {line}");
     }
 }
 
@@ -64,7 +65,7 @@ fn a_plan_that_was_written_down_runs_the_same() {
             checkpoints: report.checkpoints.clone(),
             end: None,
         };
-        let again = run(&PlanTrace::read(&trace.write()).expect("what is written can be read").plan);
+        let again = run(&PlanTrace::read(&trace.write()).expect("a written trace can be read back").plan);
         assert_eq!(again, report);
     }
 }
@@ -90,9 +91,13 @@ fn a_host_that_follows_no_request_gets_everything_else() {
             assert_eq!(effects.drain().collect::<Vec<_>>().iter().collect::<Vec<_>>(), results, "seed {seed}");
             left_out += step.effects.len() - results.len();
         }
-        assert_eq!(format!("{node:?}"), format!("{:?}", trace.replay().expect("the same life")), "seed {seed}");
+        assert_eq!(
+            format!("{node:?}"),
+            format!("{:?}", trace.replay().expect("the replay matches the recording")),
+            "seed {seed}"
+        );
     }
-    assert!(left_out > 100, "something was left out");
+    assert!(left_out > 100, "some tracing effects must have been omitted");
 }
 
 #[test]
@@ -100,11 +105,11 @@ fn a_node_that_was_recorded_lives_the_same_life_again() {
     for seed in 0..20 {
         let plan = draw(seed, &DrawOptions::default());
         let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
-        assert_eq!(report, run(&plan), "recording changes nothing");
+        assert_eq!(report, run(&plan), "recording does not change the run");
         let Some(trace) = trace else { continue };
-        let mut trace = NodeTrace::read(&trace.write()).expect("what is written can be read");
+        let mut trace = NodeTrace::read(&trace.write()).expect("a written trace can be read back");
         trace.replay().unwrap_or_else(|divergence| panic!("seed {seed} diverges: {divergence:?}"));
-        // And a replay that should differ does.
+        // A modified recording must be reported as a divergence.
         if let Some(step) = trace.steps.iter().position(|step| !step.effects.is_empty()) {
             trace.steps[step].effects.pop();
             assert_eq!(trace.replay().expect_err("an effect is missing").step, step);

@@ -1,10 +1,10 @@
-//! Every schedule of a few operations on a register or a chain, and of a few elections, to a depth.
+//! Exhaustive search, up to a depth, of the schedules of a few register or chain operations and of a few elections.
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::exhaustive::{Explored, Limits, election, key};
 use quorate_traces::Do;
 
-/// Says how far it went, for whoever asks with `--nocapture`.
+/// Explores the scope and prints how far it got (visible with `--nocapture`).
 fn explored(scope: &key::Scope, depth: u32) -> Explored {
     let found = key::explore(scope, Limits { depth, states: 60_000 });
     println!("{} operations, {} losses, {} crashes: {found:?}", scope.ops.len(), scope.losses, scope.crashes);
@@ -37,11 +37,11 @@ fn two_writes_with_a_loss() {
     assert!(found.depth >= 6, "{found:?}");
 }
 
-/// Two writes and a compare-and-set, while the chain goes on without its head: each node learns that in its own time.
+/// Explores operations on a chain whose head is removed. Each node learns of the removal at a different time.
 fn chained(ops: &[(u32, Do)], depth: u32, states: usize) -> Explored {
     let scope = key::Scope { chain: true, ..scope(ops, 0, 0) };
     let found = key::explore(&scope, Limits { depth, states });
-    println!("a chain, {ops:?}: {found:?}");
+    println!("chain, {ops:?}: {found:?}");
     assert_eq!(found.broken, None);
     found
 }
@@ -58,14 +58,14 @@ fn a_chain_loses_its_head_during_a_write_and_a_read() {
     assert!(found.complete || found.depth >= 9, "{found:?}");
 }
 
-/// The same as far as a few gigabytes reach.
+/// The same search, as deep as a few gigabytes of memory allow.
 #[test]
 #[ignore = "takes minutes"]
 fn chains_to_a_greater_depth() {
     assert!(chained(&[(1, Do::Put), (2, Do::Swap), (3, Do::Put)], 11, 3_000_000).depth >= 9);
 }
 
-/// Three voters, two terms and a crash; it begins with a leader, or with nothing.
+/// Explores elections with three voters, two terms and one crash, starting with or without a leader.
 fn elections(is_led: bool, depth: u32) -> Explored {
     let scope = election::Scope { voters: 3, terms: 2, crashes: 1, trials: false, is_led };
     let found = election::explore(scope, Limits { depth, states: 20_000_000 });
@@ -84,7 +84,7 @@ fn a_leader_is_followed_by_another_and_one_crashes() {
     assert_eq!(elections(true, 7).depth, 7);
 }
 
-/// As the two before, as far as a few gigabytes reach.
+/// The two searches above, as deep as a few gigabytes of memory allow.
 #[test]
 #[ignore = "takes minutes"]
 fn elections_to_a_greater_depth() {
@@ -92,7 +92,7 @@ fn elections_to_a_greater_depth() {
     assert_eq!(elections(true, 10).depth, 10);
 }
 
-/// Candidates ask first whether they would be chosen, so it takes longer until one is.
+/// With pre-vote, an election takes more steps.
 #[test]
 fn candidates_that_ask_first() {
     let scope = election::Scope { voters: 3, terms: 2, crashes: 1, trials: true, is_led: false };

@@ -1,11 +1,11 @@
-//! Whoever decides who the members are is not asked for data.
+//! Tests that reads and writes do not depend on the Raft leader.
 
 use quorate_core::io::message::ConfigLogKind;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{DrawOptions, Ending, Report, draw, run};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
-/// From the first operation on nobody hears a word of the config log: no voter its leader, and no leader that it is one.
+/// Drops all Raft messages from the first operation on, so that the cluster has no leader.
 fn silenced(mut plan: Plan) -> Plan {
     let at = plan.ops.first().map_or(0, |op| op.at);
     let lost = |kind: &ConfigLogKind| Fault::Filter { kind: kind.name().to_owned(), until: u64::MAX / 2 };
@@ -13,7 +13,7 @@ fn silenced(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Operations that were refused, and that ended as unknown.
+/// Returns the numbers of failed operations and of operations with an unknown outcome.
 fn failures(report: &Report) -> (usize, usize) {
     let count = |ending| report.history.iter().filter(|record| record.ending == ending).count();
     (count(Ending::Failed), count(Ending::Unknown))
@@ -30,14 +30,18 @@ fn without_a_leader_no_operation_fails_or_waits() {
         let mut plan = draw(seed, &DrawOptions::of(Scenario::Quiet));
         let patience = &mut plan.shape.patience;
         (patience.election, patience.probe) = (4 * patience.request, patience.request);
-        // Clients in a hurry, and nodes with room for two requests, fail now and then without any fault.
+        // Short client timeouts and low request limits cause occasional failures even without faults, so raise them.
         (patience.client, patience.in_flight_max, patience.siblings_max) = (10 * patience.request, 16_384, 64);
         let (led, leaderless) = (run(&plan), run(&silenced(plan)));
         assert_eq!((&led.violations, &leaderless.violations), (&vec![], &vec![]), "seed {seed}");
-        assert_eq!(failures(&leaderless), failures(&led), "seed {seed}: what nobody can do as asked, and nothing else");
+        assert_eq!(
+            failures(&leaderless),
+            failures(&led),
+            "seed {seed}: losing the leader must not cause additional failures"
+        );
         assert!(longest(&leaderless) <= 2 * longest(&led), "seed {seed}: {} µs", longest(&leaderless));
         operations += leaderless.history.len();
         unheard += leaderless.audit.of_kind(FaultKind::Filter).mattered;
     }
-    assert!(operations > 10_000 && unheard > 1_000, "{operations} operations, {unheard} words that nobody heard");
+    assert!(operations > 10_000 && unheard > 1_000, "{operations} operations, {unheard} Raft messages dropped");
 }

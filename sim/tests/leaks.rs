@@ -1,8 +1,8 @@
-//! What would make two runs of one seed differ is seen by their digests: five leaks, planted here, each caught.
+//! Checks that digests detect nondeterminism, by injecting five sources of it.
 //!
-//! Each leak lets something outside the plan decide one thing in the middle of a run, as a node or host with that bug
-//! would. Two processes run the same seed; a determinism check that let any of these pass would be worth nothing.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "these are the leaks")]
+//! Each source lets something outside the plan make one decision in the middle of a run, as a buggy node or host would.
+//! Two processes run the same seed, and their digests must differ.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "these tests inject nondeterminism on purpose")]
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::{DrawOptions, EVENTS_MAX, Session, draw};
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CHILD: &str = "QUORATE_LEAK_CHILD";
 const LEAKS: [&str; 5] = ["map order", "system time", "entropy", "address", "thread race"];
 
-/// A number that no plan holds.
+/// Returns a number from the given source of nondeterminism.
 fn leaked(leak: &str) -> u64 {
     match leak {
         "map order" => {
@@ -24,7 +24,7 @@ fn leaked(leak: &str) -> u64 {
             map.keys().fold(0u64, |order, key| order.wrapping_mul(31) ^ key)
         }
         "system time" => {
-            let since = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
+            let since = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("the system time is after 1970");
             since.as_nanos() as u64
         }
         "entropy" => RandomState::new().hash_one(1),
@@ -41,8 +41,10 @@ fn leaked(leak: &str) -> u64 {
                         start.wait();
                         for _ in 0..2_000 {
                             let update = |order: u64| Some(order.wrapping_mul(31).wrapping_add(thread));
-                            order.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).expect("always some");
-                            // On a busy machine threads would otherwise finish one after the other.
+                            order
+                                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update)
+                                .expect("the update always returns Some");
+                            // Otherwise the threads may run one after another on a busy machine.
                             std::thread::yield_now();
                         }
                     });
@@ -54,9 +56,9 @@ fn leaked(leak: &str) -> u64 {
     }
 }
 
-/// A run in which a leak decides how long a node stays down.
+/// Returns the digest of a run in which the source determines a node's downtime.
 fn digest(leak: &str) -> u64 {
-    let mut session = Session::new(&draw(11, &DrawOptions::default())).expect("the plan fits");
+    let mut session = Session::new(&draw(11, &DrawOptions::default())).expect("the plan is valid");
     session.walk_to(150);
     let (point, disk) = (CrashPoint::Now, DiskFate::KeepUnsynced);
     let down = 1_000 + leaked(leak) % 10_000;
@@ -65,7 +67,7 @@ fn digest(leak: &str) -> u64 {
     session.digest()
 }
 
-/// Not a test of its own: what the other process prints.
+/// Not a test by itself: prints the digest when run as the child process.
 #[test]
 fn child_prints_its_digest() {
     if let Ok(leak) = std::env::var(CHILD) {
@@ -74,7 +76,7 @@ fn child_prints_its_digest() {
 }
 
 fn in_a_process(leak: &str) -> String {
-    let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"));
+    let mut child = Command::new(std::env::current_exe().expect("the test binary's path is available"));
     child.args(["child_prints_its_digest", "--exact", "--nocapture"]).env(CHILD, leak);
     let output = String::from_utf8_lossy(&child.output().expect("the test binary runs").stdout).into_owned();
     let digest = output.split("digest=").nth(1).and_then(|rest| rest.get(..16));
@@ -87,7 +89,7 @@ fn each_leak_is_caught_by_a_second_process_and_a_sound_run_is_not() {
     assert_eq!(sound[0], sound[1]);
     for leak in LEAKS {
         let first = in_a_process(leak);
-        // One value in nine thousand is equal by chance, so several are asked for.
-        assert!((0..3).any(|_| in_a_process(leak) != first), "{leak} went unseen");
+        // Two runs agree by chance about once in 9,000, so try up to three.
+        assert!((0..3).any(|_| in_a_process(leak) != first), "{leak} was not detected");
     }
 }

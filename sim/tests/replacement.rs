@@ -1,5 +1,5 @@
-//! One home of every partition is replaced while clients work and things go wrong, by a configuration service that tells
-//! each node at its own time.
+//! Replaces one replica of every partition under client load and faults. The configuration service notifies each node
+//! at a different time.
 
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
@@ -19,13 +19,14 @@ fn a_replacement_under_load_and_faults_keeps_every_promise() {
         let report = run(&draw(seed, &DrawOptions::of(Scenario::ReplaceHome)));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
         complete += u32::from(reached(&report, "service: a replacement is complete"));
-        admitted += u32::from(reached(&report, "service: a node was let in"));
-        given_up += u32::from(reached(&report, "service: a move was given up"));
+        admitted += u32::from(reached(&report, "service: a node was admitted"));
+        given_up += u32::from(reached(&report, "service: a move was aborted"));
     }
     assert!(complete > 150 && admitted > 50 && given_up > 5, "{complete} {admitted} {given_up}");
 }
 
-/// Three nodes that keep one copy of each key; each key is written, then every home is replaced, by a fourth node too.
+/// Returns a plan with three nodes and one replica per key. Each key is written, and then every replica is replaced,
+/// some by a fourth node.
 fn one_copy(copies: bool) -> Plan {
     let mut plan = draw(7, &DrawOptions { nodes: Some(3), ..DrawOptions::of(Scenario::Quiet) });
     for keyspace in &mut plan.shape.cluster.keyspaces {
@@ -67,9 +68,13 @@ fn new_homes_that_were_not_filled_lose_what_was_acknowledged_and_that_is_seen() 
     assert!(reached(&report, "service: a replacement is complete"));
     let report = run(&one_copy(false));
     assert!(reached(&report, "service: a replacement is complete"));
-    let broken = report.first().expect("the new homes have nothing").property;
-    assert_eq!(broken, Property::MonotonicReads, "the first to see it is whoever reads");
+    let broken = report.first().expect("the new replicas have no data").property;
+    assert_eq!(broken, Property::MonotonicReads, "a read detects the loss first");
     let mut unread = one_copy(false);
     unread.shape.phases.last_reads = quorate_traces::LastReads::Nobody;
-    assert_eq!(run(&unread).first().map(|first| first.property), Some(Property::NoLostAck), "otherwise the ledger");
+    assert_eq!(
+        run(&unread).first().map(|first| first.property),
+        Some(Property::NoLostAck),
+        "without reads, the acknowledged-write oracle detects the loss"
+    );
 }

@@ -1,4 +1,4 @@
-//! What each scenario is for, in small.
+//! Small sweeps that check that each scenario serves its purpose.
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
@@ -50,11 +50,16 @@ fn a_run_stops_at_its_first_answer_that_no_order_explains() {
     let reports = (0..200).map(|seed| run(&draw(seed, &DrawOptions::of(Scenario::UnsafeQuorum))));
     let mut stopped = 0;
     for report in reports.filter(|report| !report.violations.is_empty()) {
-        let [violation] = report.violations.as_slice() else { panic!("one is enough: {:?}", report.violations) };
+        let [violation] = report.violations.as_slice() else {
+            panic!("expected exactly one violation: {:?}", report.violations)
+        };
         let last = report.history.iter().filter_map(|record| record.ret).max();
         assert_eq!((violation.at, Some(violation.at)), (report.sim_time, last));
         let named = |record: &&quorate_sim::OpRecord| violation.ops.contains(&record.op);
-        assert!(report.history.iter().filter(named).any(|record| record.ret == last), "it is about the last answer");
+        assert!(
+            report.history.iter().filter(named).any(|record| record.ret == last),
+            "the violation involves the last response"
+        );
         stopped += 1;
     }
     assert!(stopped > 50, "{stopped} of 200");
@@ -62,7 +67,7 @@ fn a_run_stops_at_its_first_answer_that_no_order_explains() {
 
 #[test]
 fn a_long_workload_is_given_the_time_that_it_takes() {
-    // Its clients are slow enough that two minutes after healing thousands of operations are still to come.
+    // These clients are slow: thousands of operations remain two minutes after the faults heal.
     let options = DrawOptions { ops: Some(2_000), faults: vec![], ..DrawOptions::default() };
     let report = run(&draw(4, &options));
     assert!(report.sim_time > 120_000_000, "{} us of virtual time", report.sim_time);
@@ -86,7 +91,7 @@ fn a_sweep_does_not_depend_on_its_threads_or_shards() {
 fn every_kind_of_fault_matters_within_two_thousand_seeds() {
     let summary = swept(Scenario::Default, 0..2_000, 2);
     for (kind, count) in summary.audit.kinds() {
-        assert!(count.mattered > 0, "{} never mattered", kind.name());
+        assert!(count.mattered > 0, "{} never affected a run", kind.name());
     }
 }
 
@@ -95,7 +100,7 @@ fn a_branch_is_not_held_to_what_followed_from_its_plan_alone() {
     for (scenario, seed) in
         [Scenario::CutOff, Scenario::Gossip].into_iter().flat_map(|of| (0..5).map(move |seed| (of, seed)))
     {
-        let mut session = Session::new(&draw(seed, &DrawOptions::of(scenario))).expect("it fits");
+        let mut session = Session::new(&draw(seed, &DrawOptions::of(scenario))).expect("the plan is valid");
         while session.now() < 2_000_000 && session.step() {}
         session.change(&Change::Crash(NodeId(1), 60_000_000));
         session.walk_to(EVENTS_MAX);
@@ -109,13 +114,13 @@ fn a_flood_at_a_slow_machine_takes_no_more_events_than_so_many_for_each_input() 
     let mut plan = draw(1, &DrawOptions::of(Scenario::Quiet));
     let like = Op { at: 1_000_000, what: Do::Get, value: None, lasts: None, ..plan.ops[0].clone() };
     plan.ops = (0..CLIENTS).map(|client| Op { op: client + 1, client, ..like.clone() }).collect();
-    // Nearly all are turned away, so that each is one input.
+    // Nearly all requests are rejected, so each is a single input.
     (plan.shape.patience.in_flight_max, plan.shape.patience.client) = (2, 10_000_000);
     (plan.shape.net.client_latency, plan.shape.phases.heal_at) = (Latency::Uniform { min: 1, max: 1 }, 3_000_000);
     plan.faults = vec![FaultRecord { at: 900_000, fault: Fault::SlowNode { n: like.via, by: 100, until: 2_000_000 } }];
     let report = run(&plan);
     assert_eq!(report.verdict, VerdictWord::Ok, "{:?}", report.violations);
-    // If each of them vied for every turn it would be 750.
+    // If every waiting input were rescheduled at each step, the average would be 750.
     assert!((100..400).contains(&(report.events / u64::from(CLIENTS))), "{} events", report.events);
 }
 
@@ -130,12 +135,12 @@ impl Stopwatch for Unhurried {
 #[test]
 fn failing_plans_become_small_and_still_fail() {
     let failing = (0..).map(|seed| draw(seed, &DrawOptions::of(Scenario::UnsafeQuorum)));
-    // Of one of these 17 records are left where none may be left out with other luck.
+    // One of these plans shrinks only to 17 records unless the shrinker also tries other random choices.
     for plan in failing.filter(|plan| run(plan).verdict == VerdictWord::Violation).take(6) {
-        let small = shrink(&plan, &Unhurried, 1).expect("it fails");
+        let small = shrink(&plan, &Unhurried, 1).expect("the plan fails");
         assert_eq!(small.report.first().map(|violation| violation.property), Some(Property::Linearizable));
         assert_eq!(run(&small.plan), small.report);
         let records = small.plan.ops.len() + small.plan.faults.len();
-        assert!(records <= 6, "{records} records are left of {}", plan.ops.len() + plan.faults.len());
+        assert!(records <= 6, "{records} of {} records remain after shrinking", plan.ops.len() + plan.faults.len());
     }
 }

@@ -1,4 +1,4 @@
-//! A run that was saved and gone on with is the run that was not; another future is another run; and where two part.
+//! Tests for session snapshots, branching, time travel, bisection and failure analysis.
 
 use quorate_core::types::id::NodeId;
 use quorate_sim::bisect::bisect;
@@ -19,52 +19,55 @@ impl Stopwatch for Unhurried {
     }
 }
 
-/// A cheap sequence of numbers: which step to stop at.
+/// Hashes a number. Used to pick a pseudo-random step to stop at.
 fn mix(word: u64) -> u64 {
     let word = (word ^ (word >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     word ^ (word >> 29)
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "how many pairs to try is no part of a run")]
+#[allow(clippy::disallowed_methods, reason = "the number of test cases does not affect any simulated run")]
 fn a_saved_run_goes_on_as_if_it_had_not_been() {
-    let count = std::env::var("QUORATE_SNAPSHOT_PAIRS").map_or(200, |count| count.parse().expect("a number"));
+    let count = std::env::var("QUORATE_SNAPSHOT_PAIRS")
+        .map_or(200, |count| count.parse().expect("QUORATE_SNAPSHOT_PAIRS must be a number"));
     for seed in 0..count {
-        // Every eighth of a cluster that breaks its promise: what the judge knew is part of a run.
+        // Every eighth seed uses a cluster that violates its guarantees, because a snapshot must also preserve the
+        // oracle's state.
         let scenario = if seed % 8 == 7 { Scenario::UnsafeQuorum } else { Scenario::Default };
         let plan = draw(seed, &DrawOptions::of(scenario));
         let whole = run(&plan);
-        let mut session = Session::new(&plan).expect("the plan fits");
+        let mut session = Session::new(&plan).expect("the plan is valid");
         session.walk_to(mix(seed + 1) % whole.events.max(1));
         let bytes = session.save("this build");
-        let mut resumed = Session::load(&bytes, "this build").expect("it was just saved");
+        let mut resumed = Session::load(&bytes, "this build").expect("a snapshot that was just saved loads");
         assert_eq!((resumed.events(), resumed.digest()), (session.events(), session.digest()));
         resumed.walk_to(EVENTS_MAX);
         let resumed = resumed.report();
         assert_eq!(resumed.digest, whole.digest, "seed {seed}");
-        assert!(resumed == whole, "seed {seed}: equal folds, unequal reports");
+        assert!(resumed == whole, "seed {seed}: the digests are equal but the reports differ");
     }
 }
 
 #[test]
 fn damaged_and_foreign_snapshots_are_refused() {
-    let mut session = Session::new(&draw(1, &DrawOptions::default())).expect("the plan fits");
+    let mut session = Session::new(&draw(1, &DrawOptions::default())).expect("the plan is valid");
     session.walk_to(100);
     let bytes = session.save("this build");
-    let refused = |bytes: &[u8]| Session::load(bytes, "this build").map(|_| ()).expect_err("it is not whole");
+    let refused =
+        |bytes: &[u8]| Session::load(bytes, "this build").map(|_| ()).expect_err("a corrupt snapshot is rejected");
     assert_eq!(refused(b""), SnapshotError::Format);
     assert_eq!(refused(&bytes[..30]), SnapshotError::Damaged);
     assert_eq!(refused(&bytes[..bytes.len() - 1]), SnapshotError::Damaged);
     let mut flipped = bytes.clone();
-    *flipped.last_mut().expect("not empty") ^= 1;
+    *flipped.last_mut().expect("the snapshot is not empty") ^= 1;
     assert_eq!(refused(&flipped), SnapshotError::Damaged);
-    let other = Session::load(&bytes, "another").map(|_| ()).expect_err("it is of another build");
+    let other = Session::load(&bytes, "another").map(|_| ()).expect_err("a snapshot from another build is rejected");
     assert_eq!(other, SnapshotError::OtherBuild { core: "this build".into() });
 }
 
 #[test]
 fn another_build_repeats_the_edits_of_a_branch() {
-    let mut session = Session::new(&draw(8, &DrawOptions::of(Scenario::Quiet))).expect("the plan fits");
+    let mut session = Session::new(&draw(8, &DrawOptions::of(Scenario::Quiet))).expect("the plan is valid");
     let next_message = |session: &mut Session| loop {
         assert!(session.step(), "the run has more messages");
         if let Some(message) = session.next_moment().and_then(|next| next.message) {
@@ -80,13 +83,14 @@ fn another_build_repeats_the_edits_of_a_branch() {
     session.reseed(99);
     session.walk_to(session.events() + 20);
     // The edits must also survive a save and load by the same build.
-    let mut session = Session::load(&session.save("old"), "old").expect("it was just saved");
+    let mut session = Session::load(&session.save("old"), "old").expect("a snapshot that was just saved loads");
     session.change(&Change::Crash(NodeId(1), 5_000));
     session.walk_to(session.events() + 20);
     session.change(&Change::Heal);
 
-    let (mut resumed, rerun) = Session::resume(&session.save("old"), "new").expect("the plan is readable");
-    assert!(rerun.expect("the build differs").is_identical);
+    let (mut resumed, rerun) =
+        Session::resume(&session.save("old"), "new").expect("the plan in the snapshot is readable");
+    assert!(rerun.expect("a different build reruns the plan").is_identical);
     assert_eq!(resumed.plan(), session.plan());
     resumed.walk_to(EVENTS_MAX);
     session.walk_to(EVENTS_MAX);
@@ -97,7 +101,7 @@ fn another_build_repeats_the_edits_of_a_branch() {
 fn a_branch_has_another_future_and_the_same_past() {
     let plan = draw(3, &DrawOptions::default());
     let whole = run(&plan);
-    let mut session = Session::new(&plan).expect("the plan fits");
+    let mut session = Session::new(&plan).expect("the plan is valid");
     session.walk_to(whole.events / 3);
     let mut branch = session.clone();
     branch.reseed(99);
@@ -114,7 +118,7 @@ fn a_branch_has_another_future_and_the_same_past() {
 #[test]
 fn a_walk_goes_back_to_what_it_was() {
     let plan = draw(8, &DrawOptions::default());
-    let mut journey = Journey::new(Session::new(&plan).expect("the plan fits"));
+    let mut journey = Journey::new(Session::new(&plan).expect("the plan is valid"));
     let mut digests = vec![journey.session().digest()];
     while journey.step().is_some() {
         digests.push(journey.session().digest());
@@ -132,28 +136,31 @@ fn a_walk_goes_back_to_what_it_was() {
 #[test]
 fn a_walk_stops_at_what_it_was_told_to() {
     let plan = draw(8, &DrawOptions::of(Scenario::Quiet));
-    let mut journey = Journey::new(Session::new(&plan).expect("the plan fits"));
-    let stop: Condition = "event=deliver & node=n2 & kind=Store".parse().expect("a condition");
+    let mut journey = Journey::new(Session::new(&plan).expect("the plan is valid"));
+    let stop: Condition = "event=deliver & node=n2 & kind=Store".parse().expect("the condition parses");
     let Halt::Condition(moment) = journey.go_until(std::slice::from_ref(&stop), EVENTS_MAX) else {
-        panic!("one arrives")
+        panic!("no Store message was delivered to n2")
     };
     assert!(stop.fits(&moment) && moment.step == journey.session().events());
     let before: Vec<_> = (0..moment.step - 1).map(|_| ()).collect();
     journey.go_to(0);
-    assert!(before.iter().all(|()| journey.step().is_some_and(|earlier| !stop.fits(&earlier))), "it is the first");
+    assert!(
+        before.iter().all(|()| journey.step().is_some_and(|earlier| !stop.fits(&earlier))),
+        "no earlier event matches the condition"
+    );
 }
 
 #[test]
 fn a_message_on_its_way_can_be_lost_and_one_not_sent_yet_too() {
     let plan = draw(8, &DrawOptions::of(Scenario::Quiet));
     let whole = run(&plan);
-    let mut journey = Journey::new(Session::new(&plan).expect("the plan fits"));
-    let stop: Condition = "event=op".parse().expect("a condition");
+    let mut journey = Journey::new(Session::new(&plan).expect("the plan is valid"));
+    let stop: Condition = "event=op".parse().expect("the condition parses");
     journey.go_until(std::slice::from_ref(&stop), EVENTS_MAX);
     while journey.session().next_moment().is_none_or(|next| next.message.is_none()) {
-        journey.step().expect("messages follow an operation");
+        journey.step().expect("an operation is followed by messages");
     }
-    let message = journey.session().next_moment().and_then(|next| next.message).expect("just seen");
+    let message = journey.session().next_moment().and_then(|next| next.message).expect("the loop stopped at a message");
     for (step, met) in [(journey.session().events(), Met::OnItsWay), (0, Met::Ahead)] {
         journey.go_to(step);
         for change in [Change::Drop(message.clone()), Change::Delay(message.clone(), 70_000)] {
@@ -161,7 +168,11 @@ fn a_message_on_its_way_can_be_lost_and_one_not_sent_yet_too() {
             assert_eq!(other.change(&change), met);
             other.walk_to(EVENTS_MAX);
             assert_ne!(other.digest(), whole.digest, "{change:?}");
-            assert_eq!(other.report().verdict, VerdictWord::Ok, "one message more or less breaks nothing");
+            assert_eq!(
+                other.report().verdict,
+                VerdictWord::Ok,
+                "dropping or delaying one message must not cause a violation"
+            );
         }
     }
 }
@@ -169,12 +180,12 @@ fn a_message_on_its_way_can_be_lost_and_one_not_sent_yet_too() {
 #[test]
 fn two_runs_part_where_one_was_changed() {
     let plan = draw(5, &DrawOptions::of(Scenario::Network));
-    let left = Session::new(&plan).expect("the plan fits");
+    let left = Session::new(&plan).expect("the plan is valid");
     assert_eq!(bisect(left.clone(), left.clone()), None);
     let mut right = left.clone();
     let (point, disk) = (CrashPoint::Now, DiskFate::LoseUnsynced);
     right.add_fault(FaultRecord { at: 40_000, fault: Fault::Crash { n: NodeId(2), point, disk, down: 5_000 } });
-    let parting = bisect(left, right).expect("one has a crash");
+    let parting = bisect(left, right).expect("the runs diverge because only one has a crash");
     assert_eq!(parting.right.as_ref().map(|moment| moment.event), Some("begin"), "{parting}");
 }
 
@@ -184,8 +195,8 @@ fn what_is_left_of_a_small_failure_is_necessary() {
     let failing = drawn.filter(|plan| run(plan).verdict == VerdictWord::Violation).take(8);
     let mut messages = 0;
     for plan in failing {
-        let small = shrink(&plan, &Unhurried, 1).expect("it fails").plan;
-        let why = why(&small, &Unhurried, 1).expect("it fails");
+        let small = shrink(&plan, &Unhurried, 1).expect("the plan produces a violation").plan;
+        let why = why(&small, &Unhurried, 1).expect("the plan produces a violation");
         assert_eq!((why.ops.len(), why.faults.len()), (small.ops.len(), small.faults.len()));
         if let Some((step, _)) = why.inevitable_from {
             assert!(step < why.events);
@@ -197,5 +208,5 @@ fn what_is_left_of_a_small_failure_is_necessary() {
         }
         messages += why.messages.len();
     }
-    assert!(messages > 0, "some failure hangs on a single message");
+    assert!(messages > 0, "at least one failure must depend on a single message");
 }

@@ -1,4 +1,5 @@
-//! The write-ahead log and crashes: by chance against a model, and by enumeration at small size.
+//! Crash tests for the write-ahead log: randomized tests against a model, and exhaustive enumeration of crashes in a
+//! small log.
 
 mod wal_model;
 
@@ -16,7 +17,7 @@ impl TestDisk for SimDisk {
     fn crash(&mut self, seed: u64) {
         let mut state = seed;
         Self::crash(self, |bound| {
-            // Knuth's MMIX generator: any will do.
+            // Knuth's MMIX linear congruential generator. Any generator would work here.
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % bound
         });
@@ -51,10 +52,10 @@ proptest! {
     }
 }
 
-/// Every subset of the unsynced sectors of a disk, as the disks it leaves.
+/// Returns every disk state that a crash can leave: one for each subset of the unsynced sectors.
 fn every_crash(disk: &SimDisk) -> impl Iterator<Item = SimDisk> {
     let unsynced = disk.unsynced().count() as u32;
-    assert!(unsynced <= 10, "{unsynced} sectors have too many subsets");
+    assert!(unsynced <= 10, "{unsynced} unsynced sectors are too many to enumerate all subsets");
     let disk = disk.clone();
     (0..1_u32 << unsynced).map(move |subset| {
         let mut crashed = disk.clone();
@@ -73,7 +74,8 @@ fn append(label: u32, letter: u8, bytes: usize) -> Step {
 
 #[test]
 fn every_crash_point_and_every_crash_of_its_recovery_keeps_what_was_acknowledged() {
-    // Three segments of which the first is recycled, batches of one to four sectors, a mark, equal bytes in a row.
+    // The steps cover three segments (the first is recycled), batches of one to four sectors, a commit marker, and
+    // consecutive records with equal bytes.
     let mut story = Vec::new();
     for (turn, bytes) in [900, 300, 900, 900, 10, 900, 900, 700].into_iter().enumerate() {
         story.extend([append(turn as u32, 0, bytes), append(9, (turn % 2) as u8, bytes)]);
@@ -102,28 +104,29 @@ fn every_crash_point_and_every_crash_of_its_recovery_keeps_what_was_acknowledged
             }
         }
     }
-    assert!(openings > 3_000, "only {openings} openings");
+    assert!(openings > 3_000, "only {openings} recoveries were tested");
 }
 
 #[test]
 fn a_cut_whose_sync_failed_is_made_again_although_reads_already_show_it() {
     let mut world = World::new(SimDisk::new(ROOM));
-    // A batch, and one of two sectors; of that, only the first is there after a crash.
+    // Commit one batch, then write a two-sector batch of which only the first sector survives the crash.
     let first = [append(0, 0, 0), Step::Seal, Step::Write, Step::Sync];
     for step in first.iter().chain(&[append(0, 1, 453), Step::Seal, Step::Write]) {
         world.step(step);
     }
     world.disk.crash_keeping(|_, sector| sector == 1);
-    // The first attempt gets as far as writing the cut. Its sync fails; reads show the cut, the platter never will.
+    // The first recovery gets as far as truncating the torn tail. The sync fails, so reads show the truncation although
+    // it never becomes durable.
     world.open_and_die(3);
     world.disk.arm(Fault::SyncFails { persisted: 0, visible: true });
-    let segment = world.disk.list().expect("no operation fails")[0];
+    let segment = world.disk.list().expect("no fault is armed")[0];
     assert_eq!(world.disk.sync(segment), Err(DiskError::Io));
     let _ = world.reopen();
-    // The same letters again, written behind the cut in vain.
+    // Write the same bytes again after the truncation point, and lose them in a crash.
     for step in [append(0, 1, 453), Step::Seal, Step::Write] {
         world.step(&step);
     }
     world.disk.crash_keeping(|_, _| false);
-    assert_eq!(world.reopen().last, LogPosition(1), "what was cut stays cut");
+    assert_eq!(world.reopen().last, LogPosition(1), "a truncated tail must not reappear");
 }

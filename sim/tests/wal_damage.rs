@@ -1,4 +1,5 @@
-//! The write-ahead log on a disk that is damaged: what is lost is told, what is whole survives, nothing wrong is read.
+//! Corruption tests for the write-ahead log: recovery reports lost records, keeps intact ones and never returns wrong
+//! data.
 
 mod wal_model;
 
@@ -12,26 +13,27 @@ use wal_model::small_options;
 
 const ROOM: u64 = 6 * 4_096;
 
-/// A log of several segments, one of them recycled, and what its disk and its records are.
+/// A log of several segments (one of them recycled), with its disk and its unapplied records.
 struct Written {
     disk: SimDisk,
     log: Log,
     records: Vec<Record>,
     applied: LogPosition,
-    /// What a later batch proves to have been durable.
+    /// The highest position that a later batch proves durable.
     mark: LogPosition,
 }
 
 fn commit(log: &mut Log, disk: &mut SimDisk, batch: Option<Batch>) {
-    let batch = batch.expect("something waits");
-    batch.write(disk).expect("a sound disk");
-    batch.sync(disk).expect("a sound disk");
+    let batch = batch.expect("a batch was sealed");
+    batch.write(disk).expect("the disk is healthy");
+    batch.sync(disk).expect("the disk is healthy");
     assert_eq!(log.committed(batch.id(), Ok(())), Committed::Synced(batch.last()));
 }
 
 fn written(marked: bool) -> Written {
     let mut disk = SimDisk::new(ROOM);
-    let (mut log, _) = Log::open(&mut disk, small_options(5), LogPosition::ZERO, &mut |_| ()).expect("an empty disk");
+    let (mut log, _) =
+        Log::open(&mut disk, small_options(5), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     let mut records: Vec<Record> = Vec::new();
     let (mut applied, mut mark) = (LogPosition::ZERO, LogPosition::ZERO);
     for turn in 0..14_usize {
@@ -63,7 +65,7 @@ fn written(marked: bool) -> Written {
 fn open(disk: &mut SimDisk, applied: LogPosition) -> (Log, Recovered, Vec<Record>) {
     let mut found = Vec::new();
     let (log, recovered) =
-        Log::open(disk, small_options(6), applied, &mut |record| found.push(record)).expect("no operation fails");
+        Log::open(disk, small_options(6), applied, &mut |record| found.push(record)).expect("no fault is armed");
     (log, recovered, found)
 }
 
@@ -71,22 +73,30 @@ fn is_lost(lost: &[Lost], position: LogPosition) -> bool {
     lost.iter().any(|lost| lost.first <= position && lost.last.is_none_or(|last| position <= last))
 }
 
-/// Opens a damaged copy. Each record must be found as it was or reported lost; those above the mark may also be cut, but
-/// then together with all that follow.
+/// Recovers from a copy of a corrupted disk and checks that each record is either intact or reported lost. Records
+/// above `proven_durable` may instead be truncated, but only together with all later records.
 fn check_damage(what: &str, sound: &Written, disk: &SimDisk) -> Recovered {
     let mut disk = disk.clone();
     let (mut log, recovered, found) = open(&mut disk, sound.applied);
     for record in &found {
         assert!(sound.records.contains(record), "{what}: {record:?} was never written");
-        assert!(!is_lost(&recovered.lost, record.position), "{what}: {} is found and lost", record.position);
+        assert!(
+            !is_lost(&recovered.lost, record.position),
+            "{what}: record {} was both recovered and reported lost",
+            record.position
+        );
     }
     assert!(found.is_sorted_by_key(|record| record.position), "{what}");
     for record in &sound.records {
         let survived = found.contains(record) || is_lost(&recovered.lost, record.position);
         let cut = record.position > sound.mark && record.position > recovered.last;
-        assert!(survived || cut, "{what}: {} vanished silently, {recovered:?}", record.position);
+        assert!(
+            survived || cut,
+            "{what}: record {} is missing but was not reported lost: {recovered:?}",
+            record.position
+        );
     }
-    // The loss is told again, and nothing more, after new records have come.
+    // After new records are appended, the next recovery reports the same losses and no others.
     let position = log.append(1, &[Bytes::from_static(b"new")]);
     assert!(position > recovered.last);
     let batch = log.seal();
@@ -112,17 +122,17 @@ fn a_turned_bit_anywhere_is_found_or_harmless_and_acknowledged_loss_is_always_to
                 let mut disk = sound.disk.clone();
                 assert!(disk.flip(segment, byte * 8 + byte % 8));
                 let recovered = check_damage(&format!("byte {byte} of {segment}"), &sound, &disk);
-                assert!(recovered.lost.len() <= 1, "one bit damages one record or one batch");
+                assert!(recovered.lost.len() <= 1, "one flipped bit corrupts at most one record or one batch");
                 assert!(recovered.lost.iter().all(|lost| lost.last.is_some()));
                 told += usize::from(!recovered.lost.is_empty());
                 harmless += usize::from(recovered.lost.is_empty());
             }
         }
-        assert!(told > 1_000 && harmless > 1_000, "told {told}, harmless {harmless}");
+        assert!(told > 1_000 && harmless > 1_000, "{told} bit flips were reported, {harmless} were harmless");
     }
 }
 
-/// CRC-32C (Castagnoli), bit by bit.
+/// Computes CRC-32C (Castagnoli) one bit at a time.
 fn crc32c(bytes: &[u8]) -> u32 {
     let step = |sum: u32, _| if sum & 1 == 1 { sum >> 1 ^ 0x82f6_3b78 } else { sum >> 1 };
     !bytes.iter().fold(u32::MAX, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), step))
@@ -131,21 +141,23 @@ fn crc32c(bytes: &[u8]) -> u32 {
 #[test]
 fn a_log_of_the_format_before_is_refused_by_its_number_and_left_as_it_is() {
     let mut sound = written(true);
-    let segments = sound.disk.list().expect("a sound disk");
+    let segments = sound.disk.list().expect("the disk is healthy");
     for segment in segments {
-        // Header and index; the checksum of format 1 left the magic out.
-        let fixed = sound.disk.read(segment, 0, 48).expect("a whole segment");
-        let records = u32::from_le_bytes(fixed[44..48].try_into().expect("four bytes"));
-        let mut header = sound.disk.read(segment, 0, 48 + 12 * records as usize).expect("a whole segment").to_vec();
+        // Rewrite the header and index in format 1, whose checksum does not cover the magic number.
+        let fixed = sound.disk.read(segment, 0, 48).expect("the segment is intact");
+        let records = u32::from_le_bytes(fixed[44..48].try_into().expect("the slice has four bytes"));
+        let mut header =
+            sound.disk.read(segment, 0, 48 + 12 * records as usize).expect("the segment is intact").to_vec();
         header[..4].copy_from_slice(b"QWL1");
         let sum = crc32c(&header[8..]);
         header[4..8].copy_from_slice(&sum.to_le_bytes());
-        sound.disk.write(segment, 0, &[header.into()]).expect("inside");
-        sound.disk.sync(segment).expect("a sound disk");
+        sound.disk.write(segment, 0, &[header.into()]).expect("the range is within the segment");
+        sound.disk.sync(segment).expect("the disk is healthy");
     }
     let before = sound.disk.clone();
-    let opened = Log::open(&mut sound.disk, small_options(6), sound.applied, &mut |_| panic!("no record is read"));
-    let error = opened.expect_err("another format");
+    let opened =
+        Log::open(&mut sound.disk, small_options(6), sound.applied, &mut |_| panic!("no record must be replayed"));
+    let error = opened.expect_err("an older format is rejected");
     assert_eq!(error, OpenError::Format { theirs: 1 });
     assert!(error.to_string().starts_with("it is written in format 1 and this version reads format 2"), "{error}");
     assert_eq!(sound.disk.written().collect::<Vec<_>>(), before.written().collect::<Vec<_>>());
@@ -158,22 +170,22 @@ fn a_damaged_record_is_named_with_its_label_and_its_neighbours_survive() {
     let (segment, bit) = find(&sound.disk, &victim.bytes);
     let mut disk = sound.disk.clone();
     assert!(disk.flip(segment, bit));
-    let recovered = check_damage("a value", &sound, &disk);
+    let recovered = check_damage("corrupted value", &sound, &disk);
     let lost = Lost { first: victim.position, last: Some(victim.position), label: Some(victim.label) };
     assert_eq!(recovered.lost, [lost]);
     assert_eq!(recovered.records, sound.records.len() as u64 - 1);
 }
 
-/// Where some bytes lie: segment, and place in bits.
+/// Returns the segment that contains `wanted`, and the offset in bits.
 fn find(disk: &SimDisk, wanted: &[u8]) -> (SegmentId, u64) {
     let mut disk = disk.clone();
-    for segment in disk.list().expect("no operation fails") {
-        let content = disk.read(segment, 0, segment.bytes as usize).expect("no operation fails");
+    for segment in disk.list().expect("no fault is armed") {
+        let content = disk.read(segment, 0, segment.bytes as usize).expect("no fault is armed");
         if let Some(at) = content.windows(wanted.len()).position(|window| window == wanted) {
             return (segment, at as u64 * 8);
         }
     }
-    panic!("it was written");
+    panic!("the data was written to the disk");
 }
 
 #[test]
@@ -184,22 +196,23 @@ fn lost_sectors_segments_and_ends_of_files_are_told() {
         let what = format!("sector {sector} of {segment}");
         let mut zeroed = sound.disk.clone();
         let zeros = Bytes::from_static(&[0; SECTOR_BYTES as usize]);
-        zeroed.write(segment, sector * SECTOR_BYTES, &[zeros]).expect("inside");
+        zeroed.write(segment, sector * SECTOR_BYTES, &[zeros]).expect("the range is within the segment");
         let _ = check_damage(&what, &sound, &zeroed);
         let mut moved = sound.disk.clone();
-        let content = moved.read(segment, sector * SECTOR_BYTES, SECTOR_BYTES as usize).expect("inside");
-        moved.write(segment, (sector + 1) % 8 * SECTOR_BYTES, &[content]).expect("inside");
+        let content =
+            moved.read(segment, sector * SECTOR_BYTES, SECTOR_BYTES as usize).expect("the range is within the segment");
+        moved.write(segment, (sector + 1) % 8 * SECTOR_BYTES, &[content]).expect("the range is within the segment");
         let _ = check_damage(&what, &sound, &moved);
         let mut cut = sound.disk.clone();
         assert!(cut.truncate(segment, sector * SECTOR_BYTES + 100));
         let _ = check_damage(&what, &sound, &cut);
     }
-    let segments = sound.disk.clone().list().expect("no operation fails");
-    let (_, all_but_newest) = segments.split_last().expect("several");
+    let segments = sound.disk.clone().list().expect("no fault is armed");
+    let (_, all_but_newest) = segments.split_last().expect("the log has several segments");
     for segment in all_but_newest {
         let mut gone = sound.disk.clone();
-        gone.delete(*segment).expect("it exists");
-        let _ = check_damage("a missing segment", &sound, &gone);
+        gone.delete(*segment).expect("the segment exists");
+        let _ = check_damage("missing segment", &sound, &gone);
     }
 }
 
@@ -213,22 +226,24 @@ fn a_log_that_is_older_than_what_was_applied_says_so_and_reuses_no_position() {
     assert_eq!(log.append(0, &[]), sound.applied.next());
 }
 
-/// A record that makes its batch two sectors long, and two of them three.
+/// A record so long that a batch of one takes two sectors and a batch of two takes three.
 const LONG: &str = match std::str::from_utf8(&[b'x'; 600]) {
     Ok(text) => text,
-    Err(_) => panic!("it is text"),
+    Err(_) => panic!("the bytes are valid UTF-8"),
 };
 
-/// A log of one segment with one batch for each entry: the records of the batch, by their bytes.
+/// Creates a single-segment log with one batch per element of `batches`. Each element lists the contents of that
+/// batch's records.
 fn log_of(batches: &[&[&'static str]]) -> (Log, SimDisk, SegmentId) {
     let mut disk = SimDisk::new(ROOM);
-    let (mut log, _) = Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("an empty disk");
+    let (mut log, _) =
+        Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     add(&mut log, &mut disk, batches);
-    let segment = disk.list().expect("no operation fails")[0];
+    let segment = disk.list().expect("no fault is armed")[0];
     (log, disk, segment)
 }
 
-/// Commits more such batches; one without records is a mark.
+/// Commits one batch per element of `batches`. An empty element writes a commit marker.
 fn add(log: &mut Log, disk: &mut SimDisk, batches: &[&[&'static str]]) {
     for records in batches {
         records.iter().for_each(|record| {
@@ -240,7 +255,7 @@ fn add(log: &mut Log, disk: &mut SimDisk, batches: &[&[&'static str]]) {
 }
 
 fn texts(found: &[Record]) -> Vec<&str> {
-    found.iter().map(|record| std::str::from_utf8(&record.bytes).expect("it was text")).collect()
+    found.iter().map(|record| std::str::from_utf8(&record.bytes).expect("the record is valid UTF-8")).collect()
 }
 
 #[test]
@@ -273,41 +288,42 @@ fn a_misdirected_read_shows_nothing_wrong() {
     }
 }
 
-/// Batches that could not be read for a while were cut away with what they proved, and others were written instead.
-/// Then they can be read again.
+/// Temporarily unreadable batches are truncated, along with their proof that earlier batches were durable, and new
+/// batches replace them. When the old batches become readable again, recovery must ignore them.
 #[test]
 fn what_was_cut_never_continues_what_came_instead() {
-    // The first batch lies in sector 0, then come those that are hidden. Opening puts a mark in sector 1; what comes
-    // instead follows, and right behind it, from a sector on, the hidden ones return.
+    // The first batch is in sector 0, followed by the batches that will be hidden. Recovery writes a commit marker to
+    // sector 1, and the replacement batches follow it. The hidden batches then reappear directly after those, starting
+    // at the given sector.
     type Batches = &'static [&'static [&'static str]];
     let table: [(&str, Batches, Batches, u64); 3] = [
-        ("it continues another batch", &[&["old"], &[], &["later"]], &[&["new"]], 3),
-        ("its number was given again", &[&[LONG], &["later"]], &[&["new"]], 3),
-        ("its position was given again", &[&["old"], &[], &["older"], &["later"]], &[&[LONG, "a", "b"]], 4),
+        ("the stale batch has a different predecessor", &[&["old"], &[], &["later"]], &[&["new"]], 3),
+        ("the stale batch's number was reused", &[&[LONG], &["later"]], &[&["new"]], 3),
+        ("the stale batch's position was reused", &[&["old"], &[], &["older"], &["later"]], &[&[LONG, "a", "b"]], 4),
     ];
     for (what, hidden, instead, back_from) in table {
         let (mut log, mut disk, segment) = log_of(&[&["first"]]);
         add(&mut log, &mut disk, hidden);
-        let sound = disk.clone().read(segment, 0, 4_096).expect("inside");
-        disk.write(segment, SECTOR_BYTES, &[Bytes::from(vec![0; 3_000])]).expect("inside");
+        let sound = disk.clone().read(segment, 0, 4_096).expect("the range is within the segment");
+        disk.write(segment, SECTOR_BYTES, &[Bytes::from(vec![0; 3_000])]).expect("the range is within the segment");
         let (mut log, recovered, found) = open(&mut disk, LogPosition::ZERO);
-        assert_eq!((recovered.lost.len(), found.len()), (0, 1), "nobody can know");
+        assert_eq!((recovered.lost.len(), found.len()), (0, 1), "the loss is undetectable");
         add(&mut log, &mut disk, instead);
         let from = (back_from * SECTOR_BYTES) as usize;
-        disk.write(segment, from as u64, &[sound.slice(from..)]).expect("inside");
+        disk.write(segment, from as u64, &[sound.slice(from..)]).expect("the range is within the segment");
         let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
         let expected: Vec<&str> = ["first"].iter().chain(instead.iter().copied().flatten()).copied().collect();
         assert_eq!((texts(&found), recovered.lost.len()), (expected, 0), "{what}");
     }
 }
 
-/// Such a log, and one more batch of which only the header reached the disk.
+/// Builds a log like `log_of`, plus one more batch of which only the header reached the disk.
 fn torn(batches: &[&[&'static str]]) -> (SimDisk, SegmentId) {
     let (mut log, mut disk, segment) = log_of(batches);
     log.append(3, &[Bytes::from_static(LONG.as_bytes())]);
-    let batch = log.seal().expect("it waits");
-    batch.write(&mut disk).expect("a sound disk");
-    let (_, header) = disk.unsynced().next().expect("it was written");
+    let batch = log.seal().expect("a record is pending");
+    batch.write(&mut disk).expect("the disk is healthy");
+    let (_, header) = disk.unsynced().next().expect("the data was written to the disk");
     disk.crash_keeping(|_, sector| sector == header);
     (disk, segment)
 }
@@ -317,25 +333,30 @@ fn a_torn_batch_proves_what_was_lost_before_it_also_after_it_was_cut() {
     let batches: &[&[&str]] = &[&["one"], &["two"]];
     let value = find(&torn(batches).0, b"two").1;
     let header = SECTOR_BYTES * 8;
-    for (what, bit, label) in [("the record", value, Some(3)), ("the header", header, None)] {
+    for (what, bit, label) in [("corrupted record", value, Some(3)), ("corrupted header", header, None)] {
         let (mut disk, segment) = torn(batches);
         assert!(disk.flip(segment, bit));
         for opening in 0..3 {
-            // Whatever of the last opening was not synced is lost.
+            // Drop anything that the previous recovery did not sync.
             disk.crash_keeping(|_, _| false);
             let (mut log, recovered, found) = open(&mut disk, LogPosition::ZERO);
             let lost = [Lost { first: LogPosition(2), last: Some(LogPosition(2)), label }];
             assert_eq!((texts(&found), &recovered.lost[..]), (vec!["one"], &lost[..]), "{what}, {opening}");
             let cut = recovered.cut.and_then(|cut| cut.records);
-            assert_eq!(cut, (opening == 0).then_some(1), "{what}: the cut is durable");
-            assert_eq!(log.append(0, &[]), LogPosition(3), "{what}: what was acknowledged keeps its position");
+            assert_eq!(cut, (opening == 0).then_some(1), "{what}: the truncation must be durable");
+            assert_eq!(
+                log.append(0, &[]),
+                LogPosition(3),
+                "{what}: the position of an acknowledged record must not be reused"
+            );
         }
     }
 }
 
 #[test]
 fn a_torn_batch_that_no_mark_can_replace_stays_a_proof() {
-    // The segment is full, so the torn batch stands at the start of the next and a mark has no room.
+    // The segment is full, so the torn batch is at the start of the next segment and there is no space for a commit
+    // marker.
     let fill: Vec<&[&str]> = vec![&["fill"]; 7];
     let batches = [fill, vec![&["last"]]].concat();
     let (mut disk, segment) = torn(&batches);
@@ -364,55 +385,63 @@ fn damage_to_what_was_applied_is_no_loss() {
 fn half_a_batch_that_was_applied_in_part_is_a_loss_even_at_the_very_end() {
     let sound = written(false);
     let mut disk = sound.disk.clone();
-    let last = sound.records.last().expect("many");
+    let last = sound.records.last().expect("the log has records");
     let (segment, bit) = find(&disk, &last.bytes);
     assert!(disk.flip(segment, bit));
     let (_, recovered, _) = open(&mut disk.clone(), sound.applied);
-    assert_eq!((recovered.lost.len(), recovered.cut.is_some()), (0, true), "a torn tail, as far as anybody knows");
+    assert_eq!(
+        (recovered.lost.len(), recovered.cut.is_some()),
+        (0, true),
+        "the corruption is indistinguishable from a torn tail"
+    );
     let (_, recovered, _) = open(&mut disk, LogPosition(last.position.0 - 1));
     assert_eq!(recovered.lost, [Lost { first: last.position, last: Some(last.position), label: Some(last.label) }]);
 }
 
 #[test]
 fn a_value_that_holds_a_batch_of_another_log_is_never_read_as_one() {
-    // The same log twice, with different salts; one's second batch becomes a value in the other, at its very place.
+    // Build two logs with different salts. The second batch of one is embedded in a value of the other, at the same
+    // offset.
     let mut other = SimDisk::new(ROOM);
-    let (mut log, _) = Log::open(&mut other, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("empty");
+    let (mut log, _) =
+        Log::open(&mut other, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     for _ in 0..2 {
         log.append(0, &[Bytes::from_static(b"evil")]);
         let batch = log.seal();
         commit(&mut log, &mut other, batch);
     }
-    let theirs = other.list().expect("no operation fails")[0];
-    let stolen = other.read(theirs, SECTOR_BYTES, 80).expect("inside");
+    let theirs = other.list().expect("no fault is armed")[0];
+    let stolen = other.read(theirs, SECTOR_BYTES, 80).expect("the range is within the segment");
 
     for guessed in [false, true] {
         let mut disk = SimDisk::new(ROOM);
         let salt = if guessed { 1 } else { 2 };
-        let (mut log, _) = Log::open(&mut disk, small_options(salt), LogPosition::ZERO, &mut |_| ()).expect("empty");
+        let (mut log, _) = Log::open(&mut disk, small_options(salt), LogPosition::ZERO, &mut |_| ())
+            .expect("a log opens on an empty disk");
         let header_bytes = 48 + 12;
         let value = [Bytes::from(vec![b' '; SECTOR_BYTES as usize - header_bytes]), stolen.clone()];
         log.append(0, &value);
         let batch = log.seal();
         commit(&mut log, &mut disk, batch);
-        let ours = disk.list().expect("no operation fails")[0];
+        let ours = disk.list().expect("no fault is armed")[0];
         assert!(disk.flip(ours, 0));
         let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
         let believed = found.iter().any(|record| &record.bytes[..] == b"evil") || recovered.lost.len() == 1;
-        assert_eq!(believed, guessed, "only who knows the salt can speak for the log");
+        assert_eq!(believed, guessed, "a forged batch is accepted only if it has the log's salt");
     }
 }
 
 #[test]
 fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
     let mut disk = SimDisk::new(0);
-    let (mut log, _) = Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("empty");
+    let (mut log, _) =
+        Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     let first = log.append(0, &[Bytes::from_static(b"one")]);
-    let batch = log.seal().expect("it waits");
+    let batch = log.seal().expect("a record is pending");
     assert_eq!(log.append(0, &[Bytes::from_static(b"two")]), first.next());
     let result = batch.write(&mut disk);
     assert_eq!(log.committed(batch.id(), result), Committed::Refused(LogPosition::ZERO));
-    assert!(log.seal().is_none(), "what waited behind is refused too");
+    assert!(log.seal().is_none(), "records queued behind the rejected batch are rejected too");
     disk.set_capacity(ROOM);
     assert_eq!(log.append(0, &[Bytes::from_static(b"three")]), first);
     let batch = log.seal();
@@ -421,19 +450,21 @@ fn a_full_disk_refuses_what_waits_and_the_log_goes_on_when_there_is_room() {
     assert_eq!((recovered.last, found.len(), &found[0].bytes[..]), (first, 1, &b"three"[..]));
 }
 
-/// Two segments that are written to their ends, on a disk that has refused a third for the mark.
+/// Returns a log with two full segments, on a disk that has no space for the third segment that the commit marker
+/// needs.
 fn without_room_for_a_mark() -> (Log, SimDisk) {
     let options = small_options(1);
     let mut disk = SimDisk::new(2 * u64::from(options.segment_bytes));
-    let (mut log, _) = Log::open(&mut disk, options, LogPosition::ZERO, &mut |_| ()).expect("empty");
+    let (mut log, _) =
+        Log::open(&mut disk, options, LogPosition::ZERO, &mut |_| ()).expect("a log opens on an empty disk");
     while log.bytes_held() < disk.bytes_used() || !disk.is_full() {
         log.append(0, &[Bytes::from_static(b"one")]);
         let batch = log.seal();
         commit(&mut log, &mut disk, batch);
     }
-    let mark = log.seal_mark().expect("nothing proves the last batch");
+    let mark = log.seal_mark().expect("the last batch still needs a commit marker");
     assert_eq!(log.committed(mark.id(), mark.write(&mut disk)), Committed::Refused(log.synced()));
-    assert!(!log.mark_due(), "a full disk is not asked again and again");
+    assert!(!log.mark_due(), "the commit marker is not retried while the disk is full");
     (log, disk)
 }
 
@@ -484,27 +515,27 @@ fn strange_segments_are_refused_or_ignored_without_panic_or_large_reads() {
         header
     };
     let contents: [(&str, Vec<u8>); 8] = [
-        ("nothing", vec![]),
-        ("ones", vec![0xff; 4_096]),
-        ("half a header", b"QWL2".to_vec()),
-        ("no bytes", header(0, 0)),
-        ("all the bytes there are", header(u32::MAX, u32::MAX)),
-        ("a batch above every limit", header(1 << 31, 1)),
-        ("an index longer than the batch", header(512, 65_536)),
-        ("records that the checksum does not know", header(4_096, 300)),
+        ("empty file", vec![]),
+        ("all bits set", vec![0xff; 4_096]),
+        ("partial header", b"QWL2".to_vec()),
+        ("batch length of zero", header(0, 0)),
+        ("maximum batch length and record count", header(u32::MAX, u32::MAX)),
+        ("batch larger than any limit", header(1 << 31, 1)),
+        ("index longer than the batch", header(512, 65_536)),
+        ("records that do not match the checksum", header(4_096, 300)),
     ];
     for (what, content) in contents {
         for bytes in [512, 4_096, 1 << 20] {
             let segment = id(3, 4, bytes);
             let mut disk = SimDisk::new(1 << 30);
-            disk.create(segment).expect("there is room");
+            disk.create(segment).expect("the disk has free space");
             let content = Bytes::from(content.clone()).slice(..content.len().min(bytes as usize));
-            disk.write(segment, 0, &[content]).expect("inside");
+            disk.write(segment, 0, &[content]).expect("the range is within the segment");
             let mut watched = Watched { disk, largest: 0 };
             let opened = Log::open(&mut watched, small_options(1), LogPosition::ZERO, &mut |_| panic!("{what}"));
             let (mut log, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
             assert_eq!((recovered.lost.len(), recovered.last), (0, LogPosition::ZERO), "{what}");
-            assert!(watched.largest <= 256 << 10, "{what}: read {}", watched.largest);
+            assert!(watched.largest <= 256 << 10, "{what}: largest read was {} bytes", watched.largest);
             log.append(0, &[Bytes::from_static(b"goes on")]);
             let batch = log.seal();
             commit(&mut log, &mut watched.disk, batch);
@@ -512,21 +543,21 @@ fn strange_segments_are_refused_or_ignored_without_panic_or_large_reads() {
     }
     for ids in [vec![id(1, 1, 512), id(1, 2, 512)], vec![id(u64::MAX, 1, 512)]] {
         let mut disk = SimDisk::new(1 << 30);
-        ids.iter().for_each(|id| disk.create(*id).expect("there is room"));
+        ids.iter().for_each(|id| disk.create(*id).expect("the disk has free space"));
         let opened = Log::open(&mut disk, small_options(1), LogPosition::ZERO, &mut |_| ());
         assert_eq!(opened.map(|_| ()), Err(OpenError::Mixed { sequence: ids[0].sequence }));
     }
     for bytes in [0, 1, 511, 513] {
         let mut sound = written(true);
-        let newest = *sound.disk.list().expect("no operation fails").last().expect("several");
+        let newest = *sound.disk.list().expect("no fault is armed").last().expect("the log has several segments");
         assert!(sound.disk.truncate(newest, bytes));
         let (_, recovered, _) = open(&mut sound.disk, sound.applied);
-        assert_eq!(recovered.lost.last().and_then(|lost| lost.last), None, "nobody knows how much is gone");
+        assert_eq!(recovered.lost.last().and_then(|lost| lost.last), None, "the extent of the loss is unknown");
         assert_eq!(recovered.lost.len(), 1);
     }
 }
 
-/// A disk that remembers the largest read.
+/// A disk wrapper that records the size of the largest read.
 struct Watched {
     disk: SimDisk,
     largest: usize,

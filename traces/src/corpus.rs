@@ -1,34 +1,35 @@
-//! The committed traces: small runs that once failed, or must go on failing, and the page that lists them.
+//! The regression corpus: committed traces of small runs that once failed or are expected to fail, and their index
+//! page.
 //!
-//! A corpus is a folder of `NAME.trace.jsonl`. It stays small on purpose: a trace that is not small was not shrunk, and
-//! nobody reads it. The page is made from the traces, so it cannot say anything else than they do.
+//! A corpus is a directory of `NAME.trace.jsonl` files. Its size is limited on purpose: a large trace has not been
+//! shrunk and is unreadable. The index is generated from the traces, so it cannot contradict them.
 
 use crate::{PlanTrace, TraceError, VerdictWord};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// The most bytes of one committed trace.
+/// Maximum size of one committed trace.
 pub const TRACE_BYTES_MAX: u64 = 64 << 10;
-/// The most bytes of all committed traces together.
+/// Maximum total size of the committed traces.
 pub const CORPUS_BYTES_MAX: u64 = 1 << 20;
-/// How the names of plan traces end.
+/// The file name suffix of plan traces.
 const SUFFIX: &str = ".trace.jsonl";
 
-/// One trace of the corpus.
+/// One trace in the corpus.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// Where it lies.
+    /// The path of its file.
     pub file: PathBuf,
-    /// How long the file is.
+    /// The size of the file.
     pub bytes: u64,
-    /// What it says.
+    /// The parsed trace.
     pub trace: PlanTrace,
 }
 
-/// Reads every plan trace of a folder, in order of their names; other files are passed over.
+/// Loads every plan trace in a directory, sorted by name. Other files are ignored.
 ///
 /// # Errors
-/// The first trace, or the folder, that cannot be read.
+/// Fails if the directory or any trace cannot be read.
 pub fn load_all(folder: &Path) -> Result<Vec<Committed>, TraceError> {
     let named = |source| TraceError::File { file: folder.to_path_buf(), source };
     let mut files = Vec::new();
@@ -50,28 +51,28 @@ pub fn load_all(folder: &Path) -> Result<Vec<Committed>, TraceError> {
     files.into_iter().map(committed).collect()
 }
 
-/// The page that lists a corpus, as Markdown.
+/// Returns the index page of a corpus as Markdown.
 #[must_use]
 pub fn index(traces: &[Committed]) -> String {
     let mut page = String::from(
-        "# Traces that replay for ever\n\n\
-         Each file is a run of a whole cluster that once failed, or that must go on failing: read it with\n\
-         `quorate trace show FILE`, run it with `quorate replay FILE`, run all with `quorate trace check-all`.\n\
-         This page is made from them: `QUORATE_WRITE_INDEX=1 cargo test -p quorate-sim --test corpus` writes it anew.\n",
+        "# Regression traces\n\nEach file is a run of a whole cluster that once failed or is expected to fail. Read \
+         one with\n`quorate trace show FILE`, run it with `quorate replay FILE`, and run all with `quorate trace \
+         check-all`.\nThis page is generated: `QUORATE_WRITE_INDEX=1 cargo test -p quorate-sim --test corpus` \
+         rewrites it.\n",
     );
     for Committed { trace, .. } in traces {
         let PlanTrace { name, plan, expect, origin, .. } = trace;
         let _ = write!(page, "\n## {name}\n\n{}\n\n", origin.story);
         let expected = match (expect.verdict, &expect.property) {
-            (VerdictWord::Ok, _) => "everything holds".to_string(),
-            (VerdictWord::Violation, Some(property)) => format!("`{property}` is broken"),
-            (VerdictWord::Violation, None) => "a property is broken".to_string(),
-            (VerdictWord::Unknown, _) => "a budget ends".to_string(),
+            (VerdictWord::Ok, _) => "all properties hold".to_string(),
+            (VerdictWord::Violation, Some(property)) => format!("`{property}` is violated"),
+            (VerdictWord::Violation, None) => "a property is violated".to_string(),
+            (VerdictWord::Unknown, _) => "a budget is exhausted".to_string(),
         };
         let (nodes, ops, faults) = (plan.shape.cluster.nodes, plan.ops.len(), plan.faults.len());
         let _ = write!(page, "Expected: {expected}. {nodes} nodes, {ops} operations, {faults} faults");
         if let Some(violated) = &origin.violated {
-            let _ = write!(page, ". When it was found: `{violated}` was broken");
+            let _ = write!(page, ". Originally violated `{violated}`");
         }
         page.push_str(".\n");
     }

@@ -1,18 +1,18 @@
-//! What a plan decides about single messages, whatever its streams would.
+//! Directives: a plan's decisions about individual messages, which override its random streams.
 
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A message by its stable name: the `count`-th of its kind on its link, counted from 1. `n4>n3/Hint#7`.
+/// A stable name for a message, as in `n4>n3/Hint#7`: the `count`-th message of its kind on its link.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageName {
-    /// Who sent it.
+    /// The sender.
     pub from: NodeId,
-    /// To whom.
+    /// The receiver.
     pub to: NodeId,
-    /// What kind of message.
+    /// The message kind.
     pub kind: String,
-    /// Which of that kind on that link.
+    /// Its number among the messages of that kind on that link, starting at 1.
     pub count: u32,
 }
 
@@ -26,7 +26,7 @@ impl std::fmt::Display for MessageName {
 impl std::str::FromStr for MessageName {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const WRONG: &str = "a message is named n4>n3/Query#7";
+        const WRONG: &str = "invalid message name; expected the form n4>n3/Query#7";
         let node = |text: &str| text.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
         let (link, rest) = text.split_once('/').ok_or(WRONG)?;
         let (from, to) = link.split_once('>').ok_or(WRONG)?;
@@ -37,7 +37,7 @@ impl std::str::FromStr for MessageName {
             kind: kind.to_owned(),
             count: count.parse().map_err(|_| WRONG)?,
         };
-        // One way to write each name, so that equal files mean equal runs.
+        // Accept only the canonical spelling, so that equal runs have equal files.
         if kind.is_empty() || name.to_string() != text { Err(WRONG) } else { Ok(name) }
     }
 }
@@ -54,31 +54,31 @@ impl<'de> Deserialize<'de> for MessageName {
     }
 }
 
-/// What is decided about one message.
+/// A decision about one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Directive {
-    /// Which message.
+    /// The message it applies to.
     #[serde(rename = "m")]
     pub message: MessageName,
-    /// What happens to it.
+    /// The action to take.
     pub act: Act,
-    /// How much later it arrives, for a delay; when the copy arrives after the first, for a repetition.
+    /// For a delay, the added latency. For a repeat, the time between the original and the duplicate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<u64>,
 }
 
-/// What a plan decides for one message.
+/// The action that a directive applies to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Act {
-    /// It is lost.
+    /// Drop the message.
     Drop,
-    /// It arrives later.
+    /// Delay the message.
     Delay,
-    /// It arrives twice.
+    /// Deliver the message twice.
     Repeat,
-    /// It arrives, whatever a lossy period says. A cut still holds.
+    /// Deliver the message even during a period of message loss. Network partitions still apply.
     Deliver,
 }
 

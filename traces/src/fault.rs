@@ -1,407 +1,408 @@
-//! What can go wrong, as records of a schedule: printable, and removable one by one.
+//! Faults as schedule entries that can be printed and removed individually.
 //!
-//! A record says *what* happens to *whom* from when until when. Where a fault needs chance (which messages of a lossy
-//! period are lost, which unsynced sectors survive a crash) the record carries the rate or the bits, and the run's
-//! streams decide the rest; so taking one record out changes nothing about the others.
+//! A record specifies the fault, its target and its time span. If a fault involves randomness, such as which messages
+//! are lost or which unsynced sectors survive a crash, the record holds the rate or the bits and the run's random
+//! streams decide the rest. Removing one record therefore does not affect the others.
 
 use crate::names::{self, Blob};
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A fault and when it begins.
+/// A fault and its start time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultRecord {
-    /// When it happens or begins.
+    /// The time at which the fault occurs or begins.
     pub at: u64,
-    /// What.
+    /// The fault.
     #[serde(flatten)]
     pub fault: Fault,
 }
 
-/// What happens to the unsynced sectors of a disk when its node crashes.
+/// The fate of a disk's unsynced sectors when its node crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskFate {
-    /// None of them survives.
+    /// All are lost.
     LoseUnsynced,
-    /// All of them do: a process that dies leaves the page cache alone.
+    /// All survive, as when only the process dies and the page cache is intact.
     KeepUnsynced,
-    /// Each decides for itself, drawn from the disk's stream.
+    /// A random subset survives, chosen by the disk's random stream.
     AnySubset,
 }
 
-/// Where exactly a node crashes, once the time has come.
+/// The exact point at which a node crashes, once the fault's time is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum CrashPoint {
-    /// At once.
+    /// Immediately.
     Now,
-    /// While it carries out the effects of an input: after `effects` of them.
+    /// Partway through executing the effects of an input.
     Handling {
-        /// Inputs that pass first.
+        /// The number of inputs handled normally before the crash.
         after: u32,
-        /// Effects of the fatal input that are still carried out.
+        /// The number of effects of the final input that are executed.
         effects: u32,
     },
     /// Before the next batch is written.
     BeforeWrite,
-    /// When the next batch is written and not synced.
+    /// After the next batch is written, before it is synced.
     BeforeSync,
-    /// When the next batch is durable, and the node does not know yet.
+    /// After the next batch is durable, before the node is notified.
     BeforeReport,
-    /// Right after it has next told somebody that it votes for him, or that it has his entries.
+    /// Right after the node next grants a Raft vote or acknowledges Raft entries.
     AfterPromise,
 }
 
-/// What goes wrong. Times are absolute; `until` is when it ends.
+/// An injected fault. Points in time, such as `until`, are absolute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "kebab-case")]
 pub enum Fault {
-    /// Nothing passes between the two sides; whoever is on neither sees both.
+    /// A network partition between two sides. Nodes on neither side can reach both.
     Partition {
-        /// One side.
+        /// The nodes on one side.
         #[serde(with = "names::nodes")]
         a: Vec<NodeId>,
-        /// The other.
+        /// The other side.
         #[serde(with = "names::nodes")]
         b: Vec<NodeId>,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Nothing passes in this direction.
+    /// A one-way partition: messages in this direction are dropped.
     OneWay {
-        /// Senders.
+        /// The senders.
         #[serde(with = "names::nodes")]
         from: Vec<NodeId>,
-        /// Receivers.
+        /// The receivers.
         #[serde(with = "names::nodes")]
         to: Vec<NodeId>,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Each node sees only its two neighbours by number.
+    /// Each node can reach only its two neighbors, in order of node ID.
     Ring {
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// A partition that comes and goes.
+    /// A partition that alternately forms and heals.
     Flap {
-        /// One side.
+        /// The nodes on one side.
         #[serde(with = "names::nodes")]
         a: Vec<NodeId>,
-        /// The other.
+        /// The other side.
         #[serde(with = "names::nodes")]
         b: Vec<NodeId>,
-        /// Cut and open for so long each.
+        /// The duration of each partitioned and each healed phase.
         period: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Messages of one kind do not pass.
+    /// All messages of one kind are dropped.
     Filter {
-        /// Which kind.
+        /// The message kind.
         kind: String,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Messages are lost.
+    /// Messages are dropped at random.
     Loss {
-        /// How many in a million.
+        /// The rate, in messages per million.
         per_million: u32,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Messages arrive twice, the copy soon after.
+    /// Messages are duplicated at random. The duplicate arrives soon after the original.
     Duplicate {
-        /// How many in a million.
+        /// The rate, in messages per million.
         per_million: u32,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Messages are kept, and come again much later: after crashes, in other epochs of the run.
+    /// Messages are recorded and delivered again much later, possibly after crashes or in later epochs.
     Replay {
-        /// How many in a million.
+        /// The rate, in messages per million.
         per_million: u32,
-        /// The longest that one is kept.
+        /// The maximum delay of the second delivery.
         within: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Bits turn in messages on the way.
+    /// Bits are flipped in messages in transit.
     Corrupt {
-        /// How many messages in a million.
+        /// The rate, in messages per million.
         per_million: u32,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// A link is slow.
+    /// Some links have higher latency.
     SlowLink {
-        /// Senders.
+        /// The senders.
         #[serde(with = "names::nodes")]
         from: Vec<NodeId>,
-        /// Receivers.
+        /// The receivers.
         #[serde(with = "names::nodes")]
         to: Vec<NodeId>,
-        /// Added to each latency.
+        /// The added latency.
         by: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// A node's process dies.
+    /// A node's process crashes.
     Crash {
-        /// Which.
+        /// The target.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Where exactly.
+        /// The exact crash point.
         point: CrashPoint,
-        /// What its disk keeps.
+        /// The fate of the unsynced sectors.
         disk: DiskFate,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
     /// All nodes lose power at once.
     PowerLoss {
-        /// What their disks keep.
+        /// The fate of the unsynced sectors on every disk.
         disk: DiskFate,
-        /// How long until the first is back; the others follow one by one.
+        /// The time until the first node restarts. The others follow one by one.
         down: u64,
     },
-    /// A node stands still, and goes on as if nothing had been.
+    /// A node's process is paused and later resumes with its state intact.
     Pause {
-        /// Which.
+        /// The target.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// The next sync fails and forgets; the node stops and restarts from its disk.
+    /// The next sync fails and loses unsynced data. The node stops and restarts from its disk.
     SyncFails {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Which unsynced sectors reach the disk all the same, as bits.
+        /// Bitmask of the unsynced sectors that reach the disk anyway.
         persisted: u64,
-        /// Whether reads still show what was forgotten.
+        /// Whether reads still return the lost data from the page cache.
         visible: bool,
-        /// How long the node stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// The next write fails after so many sectors; the node stops and restarts from its disk.
+    /// The next write fails partway. The node stops and restarts from its disk.
     WriteFails {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Sectors that are written.
+        /// The number of sectors written before the failure.
         sectors: u32,
-        /// How long the node stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// No new log segment fits.
+    /// The disk has no space for a new log segment.
     DiskFull {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Every disk operation takes longer.
+    /// Every disk operation has higher latency.
     SlowDisk {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Added to each.
+        /// The added latency.
         by: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// One bit at rest turns.
+    /// Bit rot: one bit on the disk is flipped.
     Rot {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Which of the written sectors, modulo their number; from [`Fault::FROM_THE_NEWEST`] on counted back from the newest.
+        /// The index among the written sectors, modulo their number. Values from [`Fault::FROM_THE_NEWEST`] upward
+        /// count back from the newest sector.
         sector: u64,
-        /// Which bit of it.
+        /// The bit within the sector.
         bit: u32,
-        /// The process dies at that very moment, and stays down for so long. Rot waits until a log is idle, so no crash at a
-        /// time of its own could follow it closely.
+        /// If set, the process crashes at the same moment and stays down for this long. The flip waits until the log is
+        /// idle, so a separately timed crash could not follow it closely.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         down: Option<u64>,
     },
-    /// A write lands elsewhere, or a read at the next start looks elsewhere.
+    /// A misdirected write, or a misdirected read at the next start.
     Misdirect {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Sectors beside the right place.
+        /// The offset from the correct location, in sectors.
         sectors: i32,
-        /// A write; otherwise a read.
+        /// `true` for a write, `false` for a read.
         write: bool,
     },
-    /// A node dies, and comes back with an empty disk.
+    /// A node crashes and restarts with an empty disk.
     Wipe {
-        /// Which.
+        /// The target.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// A node dies, and comes back with its disk as it was at an earlier time, without the identity.
+    /// A node crashes and restarts from an earlier copy of its disk.
     Restore {
-        /// Which.
+        /// The target.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// When the copy was taken.
+        /// The time at which the copy was taken.
         taken: u64,
-        /// Whether the identity was removed, as the restore command does.
+        /// Whether the node's identity was removed from the copy, as the restore command does.
         marked: bool,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// Syncs report success and do nothing.
+    /// Syncs report success without making anything durable.
     Lying {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
     /// The wall clock jumps.
     ClockStep {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// How far; back if negative.
+        /// The size of the jump. Negative values jump backward.
         by: i64,
     },
-    /// The wall clock stands still.
+    /// The wall clock stops.
     ClockFreeze {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Both clocks change their speed.
+    /// The wall clock and the monotonic clock change their rate.
     ClockDrift {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// How much too fast, in parts per million.
+        /// The excess rate in parts per million. Negative values are slow.
         ppm: i64,
     },
-    /// Nothing passes between one rack and the others.
+    /// One rack is partitioned from the others.
     RackCut {
-        /// Which.
+        /// The target.
         rack: u32,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Nothing passes between one region and the others.
+    /// One region is partitioned from the others.
     RegionCut {
-        /// Which.
+        /// The target.
         region: u32,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Every home of a key is cut off from every other node.
+    /// Every replica of a key is partitioned from every other node.
     HomesCut {
-        /// Whose homes.
+        /// The key whose replicas are isolated.
         key: Blob,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Every link carries only so many bytes a second; what is more waits in line.
+    /// The bandwidth of every link is limited, and excess traffic is queued.
     Throttle {
-        /// Bytes per second of each link.
+        /// The bandwidth of each link in bytes per second.
         bytes: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Small messages pass and large ones do not.
+    /// Messages above a size limit are dropped.
     LargeLost {
-        /// The longest that passes, in bytes.
+        /// The size limit in bytes, inclusive.
         bytes: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// The connection of two nodes breaks: what is on its way is lost, and both are told.
+    /// The connection between two nodes is reset. Messages in flight are lost, and both nodes are notified.
     Reset {
-        /// One of them.
+        /// One side.
         #[serde(with = "names::node")]
         a: NodeId,
-        /// The other.
+        /// The other side.
         #[serde(with = "names::node")]
         b: NodeId,
     },
-    /// A node takes its time for everything that it is told.
+    /// A node handles every input slowly.
     SlowNode {
-        /// Which.
+        /// The target.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// For each input.
+        /// The added time per input.
         by: u64,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// A node's process dies, and the first read of its next start fails.
+    /// A node crashes, and the first disk read of its next start fails.
     ReadFails {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// The next log segment cannot be made; the node stops and restarts from its disk.
+    /// Creating the next log segment fails. The node stops and restarts from its disk.
     CreateFails {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// A node dies, and one file of its log has lost its end.
+    /// A node crashes, and one of its log files is truncated.
     Truncate {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Which of its files, modulo their number.
+        /// The index of the file, modulo the number of files.
         file: u64,
-        /// How much of it is left, in millionths.
+        /// The fraction of the file that remains, in millionths.
         left: u32,
-        /// How long the node stays down.
+        /// The time until the node restarts.
         down: u64,
     },
-    /// A part of the sorted table below a node's log is damaged: what stands at a stretch of keys cannot be read.
+    /// Part of a node's tree is corrupted, which makes a range of keys unreadable.
     TreeRot {
-        /// Whose.
+        /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// The first key of the stretch, in the order of the table, modulo their number; or [`Fault::NEWEST_KEY`].
+        /// The index of the first key in tree order, modulo the number of keys, or [`Fault::NEWEST_KEY`].
         first: u32,
-        /// How many more there are, as far as there are any.
+        /// The number of following keys that are also affected, if they exist.
         more: u32,
     },
-    /// Whoever leads the configuration log then is cut off.
+    /// The current Raft leader is partitioned from the other nodes.
     LeaderCut {
-        /// It still hears the others, and they do not hear it.
+        /// If set, the leader still receives messages, but its own are dropped.
         one_way: bool,
-        /// Its end.
+        /// The end time.
         until: u64,
     },
-    /// Whoever leads the configuration log then dies.
+    /// The current Raft leader crashes.
     LeaderCrash {
-        /// Its operator stops it: it asks another one to lead, and dies then.
+        /// A planned shutdown: the leader transfers leadership before it stops.
         #[serde(default)]
         is_planned: bool,
-        /// What its disk keeps.
+        /// The fate of the unsynced sectors.
         disk: DiskFate,
-        /// How long it stays down.
+        /// The time until the node restarts.
         down: u64,
     },
 }
 
-/// The end of a fault, by whatever reference the fault is held; one list for readers and writers.
+/// Extracts a fault's end time through a shared or mutable reference, so that both accessors use one list of variants.
 macro_rules! end_of {
     ($fault:expr) => {
         match $fault {
@@ -448,22 +449,22 @@ macro_rules! end_of {
 }
 
 impl Fault {
-    /// Added to the number of a sector that is counted from the newest one.
+    /// Added to a sector index to count it back from the newest sector.
     pub const FROM_THE_NEWEST: u64 = 1 << 32;
-    /// Stands for the key of which a node holds the latest version.
+    /// Selects the key with the node's most recent version.
     pub const NEWEST_KEY: u32 = u32::MAX;
 
-    /// When it ends; `None` for what happens in an instant.
+    /// Returns the end time, or `None` for an instantaneous fault.
     pub fn until(&self) -> Option<u64> {
         end_of!(self).copied()
     }
 
-    /// Its end, to be moved, where it has one.
+    /// Returns a mutable reference to the end time, if the fault has one.
     pub fn until_mut(&mut self) -> Option<&mut u64> {
         end_of!(self)
     }
 
-    /// How long a node stays down after it; `None` where none does.
+    /// Returns a mutable reference to the node's downtime, if the fault always stops a node.
     pub fn down_mut(&mut self) -> Option<&mut u64> {
         match self {
             Self::Crash { down, .. }
@@ -507,7 +508,7 @@ impl Fault {
         }
     }
 
-    /// Whom it names, in order; empty where it concerns everybody.
+    /// Returns the nodes that the fault names, in order. Empty if it names no specific node.
     pub fn nodes(&self) -> Vec<NodeId> {
         match self {
             Self::Partition { a, b, .. } | Self::Flap { a, b, .. } => a.iter().chain(b).copied().collect(),

@@ -1,22 +1,22 @@
-//! Kinds of faults: what sweeps count, what `--faults` names, and which of them a fault is.
+//! Fault kinds: the categories that sweeps count and that `--faults` selects.
 //!
-//! A few kinds are no records of a schedule: a clock may be wrong from the beginning, and clients have habits.
+//! A few kinds are not entries in the fault schedule: initial clock skew, and the behaviors of clients.
 
 use crate::Fault;
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {
-        /// Kinds of faults, as sweeps count them and `--faults` names them.
+        /// A kind of fault, as counted by sweeps and selected by `--faults`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
         pub enum FaultKind { $($(#[$doc])* $name,)* }
 
         impl FaultKind {
-            /// All of them.
+            /// All kinds.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The word used in files and on the command line.
+            /// Returns the name used in files and on the command line.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
@@ -75,11 +75,11 @@ kinds! {
     ClockFreeze = "clock-freeze",
     /// See [`Fault::ClockDrift`].
     ClockDrift = "clock-drift",
-    /// A clock that is wrong from the beginning: [`crate::ClockPlan`].
+    /// A clock that is skewed from the start. See [`crate::ClockPlan`].
     ClockSkew = "clock-skew",
-    /// A client that goes away: [`crate::Op::gone`].
+    /// A client that disconnects before its response. See [`crate::Op::gone`].
     ClientGone = "client-gone",
-    /// A client that asks again: [`crate::Op::retry`].
+    /// A client that retries. See [`crate::Op::retry`].
     ClientRetry = "client-retry",
     /// See [`Fault::RackCut`].
     RackCut = "rack-cut",
@@ -101,7 +101,7 @@ kinds! {
     CreateFails = "create-fails",
     /// See [`Fault::Truncate`].
     Truncate = "truncate",
-    /// A client that presents a version which nobody has given it: [`crate::Op::forged`].
+    /// A client that presents a forged version. See [`crate::Op::forged`].
     ClientForged = "client-forged",
     /// See [`Fault::TreeRot`].
     TreeRot = "tree-rot",
@@ -112,19 +112,19 @@ kinds! {
 }
 
 impl FaultKind {
-    /// The kind of that name.
+    /// Returns the kind with the given name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
-    /// Whether a disk may lose by it what it had made durable.
+    /// Returns whether this kind of fault can destroy durable data.
     pub fn harms_disk(self) -> bool {
         matches!(self, Self::Rot | Self::TreeRot | Self::Wipe | Self::Restore | Self::Truncate | Self::Misdirect)
     }
 }
 
 impl Fault {
-    /// Its kind.
+    /// Returns the fault's kind.
     pub fn kind(&self) -> FaultKind {
         match self {
             Self::Partition { .. } => FaultKind::Partition,

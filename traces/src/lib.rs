@@ -1,26 +1,27 @@
-//! Recorded runs: what a run is made of as data, the files that keep it, and their replay.
+//! Traces: the data model of simulator runs, their file formats, and replay.
 //!
-//! Two artefacts. A *plan trace* (`NAME.trace.jsonl`, [`PlanTrace`]) re-runs a whole cluster: it holds a [`Plan`], which
-//! is everything a run depends on, and what is expected of it. A *node trace* (`NAME.node.jsonl`, [`NodeTrace`]) re-runs
-//! one node: a snapshot, then inputs with the effects they had, so that a new build can be asked at which step it first
-//! answers differently.
+//! There are two kinds of trace. A *plan trace* (`NAME.trace.jsonl`, [`PlanTrace`]) reproduces a run of a whole
+//! cluster. It contains a [`Plan`], which is every input of the run, and the expected result. A *node trace*
+//! (`NAME.node.jsonl`, [`NodeTrace`]) reproduces one node. It contains a snapshot followed by inputs and their effects,
+//! so that a replay can find the first step at which a new build behaves differently.
 //!
-//! | file | lives there |
+//! | file | contents |
 //! |---|---|
-//! | plan.rs | the vocabulary of plans: cluster, patience, network, disks, clocks, scheduler |
-//! | op.rs | the vocabulary of operations |
-//! | directive.rs | names of messages, and what is decided about single ones |
-//! | fault.rs | the vocabulary of faults |
-//! | kind.rs | the kinds of faults, as sweeps count and name them |
-//! | names.rs | `n4`, `c1`, `0x1b2c`, keys and values as text |
-//! | trace.rs | plan traces: the lines of the file, reader and writer |
-//! | words.rs | faults in one line, for people |
-//! | corpus.rs | the committed traces and the page that lists them |
-//! | lines.rs | bounded JSON lines with errors that name file and line |
-//! | node.rs | node traces: record, read, replay |
-//! | node_log.rs | the steps of a node trace of any build, as plain JSON |
+//! | plan.rs | plans: cluster, timeouts, network, disks, clocks, scheduler |
+//! | op.rs | client operations |
+//! | directive.rs | message names, and directives for individual messages |
+//! | fault.rs | faults |
+//! | kind.rs | fault kinds, as named and counted by sweeps |
+//! | names.rs | text forms of nodes, clients, seeds, keys and values (`n4`, `c1`, `0x1b2c`) |
+//! | trace.rs | the plan trace format, with its reader and writer |
+//! | words.rs | one-line descriptions of faults |
+//! | corpus.rs | the committed regression traces and their index page |
+//! | lines.rs | size-limited JSON Lines input, with file and line in errors |
+//! | node.rs | node traces: recording, reading and replay |
+//! | node_log.rs | the steps of a node trace from any build, as untyped JSON |
 //!
-//! This crate runs no cluster and draws nothing: a plan that was drawn once is data and outlives its generator.
+//! This crate neither runs clusters nor generates plans. A generated plan is plain data and stays valid when the
+//! generator changes.
 #![forbid(unsafe_code)]
 
 pub mod corpus;

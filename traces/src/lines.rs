@@ -1,53 +1,53 @@
-//! JSON lines, read with care: bounded, strict, and every error names the file and the line.
+//! A strict JSON Lines reader with size limits. Every error names the file and the line.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::PathBuf;
 
-/// The longest line of a trace.
+/// Maximum length of a line in a trace.
 pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
-/// The longest trace.
+/// Maximum size of a trace file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// What is wrong with a line.
+/// An invalid line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct LineError {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub problem: String,
 }
 
-/// Why a trace could not be read or written. Nothing was run.
+/// An error while reading or writing a trace. Nothing was run.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// The file system said no.
+    /// A file system error.
     #[error("{}: {source}", file.display())]
     File {
-        /// Which file.
+        /// The file's path.
         file: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The file is too long to be a trace.
-    #[error("{}: longer than {FILE_BYTES_MAX} bytes", file.display())]
+    /// The file exceeds the size limit for a trace.
+    #[error("{}: the file is larger than the limit of {FILE_BYTES_MAX} bytes", file.display())]
     TooLong {
-        /// Which file.
+        /// The file's path.
         file: PathBuf,
     },
-    /// A line is not what it should be.
+    /// A line is invalid.
     #[error("{}: {error}", file.display())]
     Line {
-        /// Which file.
+        /// The file's path.
         file: PathBuf,
-        /// Which line, and what is wrong with it.
+        /// The line number and the problem.
         error: LineError,
     },
 }
 
-/// One line as JSON, checked to be an object.
+/// One line, parsed as a JSON object.
 pub(crate) struct Line<'a> {
     pub(crate) number: usize,
     pub(crate) text: &'a str,
@@ -59,10 +59,10 @@ impl Line<'_> {
         LineError { line: self.number, problem: problem.into() }
     }
 
-    /// The line as one of our types. A field that the type does not know is an error, not a thing to overlook.
+    /// Deserializes the line. An unknown field is an error.
     pub(crate) fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, LineError> {
         let parsed: T = serde_json::from_str(self.text).map_err(|error| self.wrong(plain(&error)))?;
-        let known = serde_json::to_value(&parsed).expect("what was read can be written");
+        let known = serde_json::to_value(&parsed).expect("a deserialized value can be serialized");
         match unknown(&Value::Object(self.fields.clone()), &known) {
             None => Ok(parsed),
             Some(field) => Err(self.wrong(format!("unknown field `{field}`"))),
@@ -70,12 +70,12 @@ impl Line<'_> {
     }
 }
 
-/// The first field of `read` that `known` has not.
+/// Returns the path of the first field in `read` that is missing from `known`.
 fn unknown(read: &Value, known: &Value) -> Option<String> {
     match (read, known) {
         (Value::Object(read), Value::Object(known)) => read.iter().find_map(|(name, value)| match known.get(name) {
             None if value.is_null() => None,
-            // A default that was written out.
+            // A default value that was written explicitly.
             None if *value == Value::Bool(false) => None,
             None => Some(name.clone()),
             Some(known) => unknown(value, known).map(|inner| format!("{name}.{inner}")),
@@ -87,7 +87,7 @@ fn unknown(read: &Value, known: &Value) -> Option<String> {
     }
 }
 
-/// The parser's words without its own line numbers, which always say 1.
+/// Formats a parser error without its line number, which is always 1.
 fn plain(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
@@ -96,7 +96,7 @@ fn plain(error: &serde_json::Error) -> String {
     }
 }
 
-/// The lines of a text that are not empty.
+/// Parses the non-empty lines of `text`.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
     text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(|(at, text)| {
         let number = at + 1;
@@ -111,7 +111,7 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineErr
     })
 }
 
-/// The text of a file that is not too long.
+/// Reads a file, subject to the size limit.
 pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
     let failed = |source| TraceError::File { file: file.to_owned(), source };
     if std::fs::metadata(file).map_err(failed)?.len() > FILE_BYTES_MAX {
@@ -122,6 +122,6 @@ pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
 
 /// Appends a value as one line.
 pub(crate) fn push_line<T: Serialize>(text: &mut String, value: &T) {
-    text.push_str(&serde_json::to_string(value).expect("our types have string keys"));
+    text.push_str(&serde_json::to_string(value).expect("trace types have only string keys"));
     text.push('\n');
 }

@@ -1,39 +1,40 @@
-//! Names as people read them: `n4` is a node, `c1` a client, `0x1b2c` a seed; keys and values are text where they can be.
+//! Human-readable serialization: `n4` is a node, `c1` a client and `0x1b2c` a seed. Keys and values are written as text
+//! where possible.
 //!
-//! Each submodule is for `#[serde(with = ...)]`. What does not read back as it was written is an error, never a guess.
+//! Each submodule is for use with `#[serde(with = ...)]`. Input that is not in the expected form is rejected.
 
 use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// The most bytes of one value in a file, written out or as a fill: twice what the store takes, since clients may ask for
-/// too much.
+/// Maximum size of one value in a file, literal or as a fill. It is twice the store's limit, so that plans can contain
+/// oversized writes.
 pub const VALUE_BYTES_MAX: usize = 2 << 20;
 
-/// A node, `n4`.
+/// A node ID, written as `n4`.
 pub mod node {
     use super::{Deserializer, Serializer, numbered};
     use quorate_core::types::id::NodeId;
 
-    /// As `n4`.
+    /// Serializes a node ID as `n4`.
     ///
     /// # Errors
-    /// The serializer's own.
+    /// Returns the serializer's error.
     pub fn serialize<S: Serializer>(node: &NodeId, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(node)
     }
 
-    /// From `n4`.
+    /// Deserializes a node ID from `n4`.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<NodeId, D::Error> {
         numbered(from, 'n').map(NodeId)
     }
 }
 
-/// Nodes, `["n1","n2"]`.
+/// A list of node IDs, written as `["n1","n2"]`.
 pub mod nodes {
     use super::{Deserialize, Deserializer, Serialize, Serializer};
     use quorate_core::types::id::NodeId;
@@ -42,90 +43,94 @@ pub mod nodes {
     #[serde(transparent)]
     struct Name(#[serde(with = "crate::names::node")] NodeId);
 
-    /// As `["n1","n2"]`.
+    /// Serializes node IDs as `["n1","n2"]`.
     ///
     /// # Errors
-    /// The serializer's own.
+    /// Returns the serializer's error.
     pub fn serialize<S: Serializer>(nodes: &[NodeId], to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(nodes.iter().map(|&node| Name(node)))
     }
 
-    /// From `["n1","n2"]`.
+    /// Deserializes node IDs from `["n1","n2"]`.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<NodeId>, D::Error> {
         Ok(Vec::<Name>::deserialize(from)?.into_iter().map(|Name(node)| node).collect())
     }
 }
 
-/// A client, `c1`.
+/// A client number, written as `c1`.
 pub mod client {
     use super::{Deserializer, Serializer, numbered};
 
-    /// As `c1`.
+    /// Serializes a client number as `c1`.
     ///
     /// # Errors
-    /// The serializer's own.
+    /// Returns the serializer's error.
     pub fn serialize<S: Serializer>(client: &u32, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(&format_args!("c{client}"))
     }
 
-    /// From `c1`.
+    /// Deserializes a client number from `c1`.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
         numbered(from, 'c')
     }
 }
 
-/// A seed, `"0x1b2c"`: as text, since JSON readers round large numbers.
+/// A seed, written as `"0x1b2c"`. It is a string because many JSON readers round large numbers.
 pub mod seed {
     use super::{Deserialize, Deserializer, Error, Serializer};
 
-    /// As `"0x1b2c"`.
+    /// Serializes a seed as `"0x1b2c"`.
     ///
     /// # Errors
-    /// The serializer's own.
+    /// Returns the serializer's error.
     pub fn serialize<S: Serializer>(seed: &u64, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(&format_args!("{seed:#x}"))
     }
 
-    /// From `"0x1b2c"`.
+    /// Deserializes a seed from `"0x1b2c"`.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
         let text = String::deserialize(from)?;
-        let digits = text.strip_prefix("0x").ok_or_else(|| D::Error::custom("a seed is written 0x1b2c"))?;
-        u64::from_str_radix(digits, 16).map_err(|_| D::Error::custom("a seed is written 0x1b2c"))
+        let digits = text
+            .strip_prefix("0x")
+            .ok_or_else(|| D::Error::custom("invalid seed; expected a hexadecimal string such as 0x1b2c"))?;
+        u64::from_str_radix(digits, 16)
+            .map_err(|_| D::Error::custom("invalid seed; expected a hexadecimal string such as 0x1b2c"))
     }
 }
 
-/// A digest, `"q:9f3a…"`: 16 hex digits after the name of the fold.
+/// A digest, written as `"q:9f3a…"`: a prefix that names the hash function, then 16 hex digits.
 pub mod digest {
     use super::{Deserialize, Deserializer, Error, Serializer};
 
     const PREFIX: &str = "q:";
 
-    /// As `"q:9f3a0123456789ab"`.
+    /// Serializes a digest as `"q:9f3a0123456789ab"`.
     ///
     /// # Errors
-    /// The serializer's own.
+    /// Returns the serializer's error.
     pub fn serialize<S: Serializer>(digest: &u64, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(&format_args!("{PREFIX}{digest:016x}"))
     }
 
-    /// From `"q:9f3a0123456789ab"`.
+    /// Deserializes a digest from `"q:9f3a0123456789ab"`.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
         let text = String::deserialize(from)?;
         let digits = text.strip_prefix(PREFIX).filter(|digits| digits.len() == 16);
-        let digits = digits.ok_or_else(|| D::Error::custom("a digest is q: and 16 hex digits"))?;
-        u64::from_str_radix(digits, 16).map_err(|_| D::Error::custom("a digest is q: and 16 hex digits"))
+        let digits = digits.ok_or_else(|| D::Error::custom("invalid digest; expected q: followed by 16 hex digits"))?;
+        u64::from_str_radix(digits, 16)
+            .map_err(|_| D::Error::custom("invalid digest; expected q: followed by 16 hex digits"))
     }
 }
 
@@ -140,7 +145,8 @@ fn numbered<'de, D: Deserializer<'de>>(from: D, prefix: char) -> Result<u32, D::
     digits.parse().map_err(|_| wrong())
 }
 
-/// A key or a value: a string, `{"b64":".."}` where it is not text, `{"fill":7,"len":1048576}` where it is long and dull.
+/// A key or a value. It is written as a string, as `{"b64":".."}` if it is not UTF-8, or as `{"fill":7,"len":1048576}`
+/// if it is a long run of one byte.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Blob(pub Bytes);
 
@@ -153,7 +159,7 @@ enum BlobText {
 }
 
 impl Blob {
-    /// Of text.
+    /// Creates a blob from text.
     pub fn text(text: &str) -> Self {
         Self(Bytes::copy_from_slice(text.as_bytes()))
     }
@@ -174,7 +180,7 @@ impl fmt::Display for Blob {
     }
 }
 
-/// Shorter ones are written out even if they repeat one byte.
+/// Minimum length for the fill form. Shorter runs are written literally.
 const FILL_MIN: usize = 64;
 
 impl Serialize for Blob {
@@ -195,12 +201,16 @@ impl<'de> Deserialize<'de> for Blob {
             BlobText::Text(text) => text.into_bytes(),
             BlobText::Base64 { b64 } => from_base64(&b64).ok_or_else(|| D::Error::custom("not base64"))?,
             BlobText::Fill { len, .. } if len > VALUE_BYTES_MAX => {
-                return Err(D::Error::custom(format_args!("a value has at most {VALUE_BYTES_MAX} bytes")));
+                return Err(D::Error::custom(format_args!(
+                    "the value is larger than the limit of {VALUE_BYTES_MAX} bytes"
+                )));
             }
             BlobText::Fill { fill, len } => vec![fill; len],
         };
         if bytes.len() > VALUE_BYTES_MAX {
-            return Err(D::Error::custom(format_args!("a value has at most {VALUE_BYTES_MAX} bytes")));
+            return Err(D::Error::custom(format_args!(
+                "the value is larger than the limit of {VALUE_BYTES_MAX} bytes"
+            )));
         }
         Ok(Self(bytes.into()))
     }
@@ -208,7 +218,7 @@ impl<'de> Deserialize<'de> for Blob {
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// Standard base64 with padding (RFC 4648, section 4).
+/// Encodes standard base64 with padding (RFC 4648, section 4).
 pub(crate) fn base64(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
     for group in bytes.chunks(3) {
@@ -221,7 +231,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes, if it is what [`base64`] writes.
+/// Decodes base64. Returns `None` unless the text is exactly what [`base64`] would write.
 pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(4) {
         return None;

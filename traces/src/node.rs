@@ -1,16 +1,16 @@
-//! Node traces: one node's life, input by input, with the effects that each had. `NAME.node.jsonl`.
+//! Node traces (`NAME.node.jsonl`): the inputs of one node and the effects of each.
 //!
-//! A node is a function of its state and its inputs, so a snapshot and the inputs after it are enough to live that life
-//! again, from a simulation and from a real process alike. [`NodeTrace::replay`] names the first step at which this
-//! build answers differently.
+//! A node is a deterministic function of its state and inputs. A snapshot and the subsequent inputs are therefore
+//! enough to replay it, whether it ran in a simulation or in a real process. [`NodeTrace::replay`] reports the first
+//! step at which this build behaves differently.
 //!
 //! ```text
-//! {"quorate_node":1,"core":..,"node":"…"}               the snapshot, first: postcard in base64
-//! {"now":[monotonic,wall],"input":{..},"effects":[..]}  one per step
+//! {"quorate_node":1,"core":..,"node":"…"}               first line: the snapshot, postcard in base64
+//! {"now":[monotonic,wall],"input":{..},"effects":[..]}  one line per step
 //! ```
 //!
-//! The snapshot's fields are those of the build that wrote it, so it is for builds whose node has the same fields; a
-//! build that cannot read it says so, and can still read the steps as a [`NodeLog`](crate::NodeLog).
+//! Only builds whose node has the same fields as the writer's can read the snapshot. Other builds report an error, and
+//! can still read the steps as a [`NodeLog`](crate::NodeLog).
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
@@ -22,14 +22,14 @@ use std::path::Path;
 
 const VERSION: u32 = 1;
 
-/// One node's life from a snapshot on.
+/// A snapshot of one node and the steps that followed it.
 #[derive(Clone, Debug)]
 pub struct NodeTrace {
-    /// Hash of the sources that wrote it; empty if unknown.
+    /// The source hash of the build that wrote it, or empty if unknown.
     pub core: String,
     /// The node before the first step.
     pub start: Node,
-    /// What happened to it, in order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
 }
 
@@ -37,16 +37,16 @@ pub struct NodeTrace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// Both clocks.
+    /// The monotonic and wall clocks.
     pub now: Now,
-    /// What happened.
+    /// The input.
     pub input: Input,
-    /// What the node wanted done.
+    /// The effects that the node returned.
     pub effects: Vec<Effect>,
 }
 
 impl Step {
-    /// Its line in a file.
+    /// Returns the step as one line of a trace file.
     pub fn line(&self) -> String {
         let mut text = String::new();
         push_line(&mut text, self);
@@ -54,14 +54,14 @@ impl Step {
     }
 }
 
-/// The first step at which a replay differs.
+/// The first step at which a replay differs from the recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// Which step, counted from 0.
+    /// The index of the step, starting at 0.
     pub step: usize,
-    /// What was recorded.
+    /// The recorded effects.
     pub recorded: Vec<Effect>,
-    /// What this build does.
+    /// The effects returned by this build.
     pub replayed: Vec<Effect>,
 }
 
@@ -75,20 +75,20 @@ struct Header {
 }
 
 impl NodeTrace {
-    /// Begins with a snapshot of the node.
+    /// Starts a trace with a snapshot of `node`.
     pub fn new(node: &Node, core: &str) -> Self {
         Self { core: core.to_owned(), start: node.clone(), steps: Vec::new() }
     }
 
-    /// Notes one step.
+    /// Records one step.
     pub fn record(&mut self, now: Now, input: Input, effects: &Effects) {
         self.steps.push(Step { now, input, effects: effects.as_slice().to_vec() });
     }
 
-    /// Lives the life again.
+    /// Replays all steps and returns the final node.
     ///
     /// # Errors
-    /// The first step at which this build answers differently.
+    /// Returns the first step at which this build behaves differently.
     pub fn replay(&self) -> Result<Node, Box<Divergence>> {
         let mut node = self.start.clone();
         let mut effects = Effects::default();
@@ -102,39 +102,39 @@ impl NodeTrace {
         Ok(node)
     }
 
-    /// The first line of a file, for whoever writes it step by step.
+    /// Returns the first line of a trace file, for callers that write the steps incrementally.
     pub fn head(node: &Node, core: &str) -> String {
         let mut text = String::new();
-        let node = base64(&postcard::to_allocvec(node).expect("a node is plain data"));
+        let node = base64(&postcard::to_allocvec(node).expect("a node can be serialized"));
         push_line(&mut text, &Header { quorate_node: VERSION, core: core.to_owned(), node });
         text
     }
 
-    /// The file's text.
+    /// Serializes the trace.
     pub fn write(&self) -> String {
         let mut text = Self::head(&self.start, &self.core);
         self.steps.iter().for_each(|step| push_line(&mut text, step));
         text
     }
 
-    /// The trace that a text holds.
+    /// Parses a trace.
     ///
     /// # Errors
-    /// The first line that is not what it should be.
+    /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
         // Postcard does not name fields. Leftover bytes show that the state was written with other types.
         let decode = |bytes: &[u8]| match postcard::take_from_bytes(bytes) {
             Ok((node, [])) => Ok(node),
-            Ok(_) | Err(_) => Err("the node's state is damaged, or of a build with another node"),
+            Ok(_) | Err(_) => Err("the node's state is corrupt, or was written by a build with different node types"),
         };
         let (core, start, steps) = read_lines(text, decode)?;
         Ok(Self { core, start, steps })
     }
 
-    /// Reads a file.
+    /// Loads a trace from a file.
     ///
     /// # Errors
-    /// The file cannot be read, is too long, or a line is not what it should be.
+    /// Fails if the file cannot be read, is too large, or has an invalid line.
     pub fn load(file: &Path) -> Result<Self, TraceError> {
         let text = read_file(file)?;
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
@@ -146,13 +146,13 @@ pub(crate) fn read_lines<State, S: Serialize + DeserializeOwned>(
     text: &str,
     decode_state: impl FnOnce(&[u8]) -> Result<State, &'static str>,
 ) -> Result<(String, State, Vec<S>), LineError> {
-    // A process that was killed while it wrote a line has left a part of it.
+    // Ignore an incomplete last line, left by a process that was killed while writing.
     let whole = text.rfind('\n').map_or(text, |end| &text[..=end]);
     let mut lines = lines(whole);
-    let nothing = LineError { line: 1, problem: "an empty file is no trace".into() };
+    let nothing = LineError { line: 1, problem: "the file is empty".into() };
     let first = lines.next().unwrap_or(Err(nothing))?;
     if first.fields.get("quorate_node").and_then(serde_json::Value::as_u64) != Some(u64::from(VERSION)) {
-        return Err(first.wrong("a node trace begins with {\"quorate_node\":1,…}"));
+        return Err(first.wrong("a node trace must begin with {\"quorate_node\":1,…}"));
     }
     let Header { core, node, .. } = first.parse()?;
     let bytes = from_base64(&node).ok_or_else(|| first.wrong("the node's state is not base64"))?;
@@ -163,7 +163,7 @@ pub(crate) fn read_lines<State, S: Serialize + DeserializeOwned>(
         if line.fields.contains_key("input") {
             steps.push(line.parse()?);
         } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
-            return Err(line.wrong("not a step: an unknown kind of line"));
+            return Err(line.wrong("unknown kind of line; expected a step"));
         }
     }
     Ok((core, state, steps))

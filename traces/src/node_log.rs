@@ -35,16 +35,16 @@ impl NodeLog {
     /// Parses the text of a node trace.
     ///
     /// # Errors
-    /// The first line that is neither the header nor a step.
+    /// Returns the first line that is neither the header nor a step.
     pub fn read(text: &str) -> Result<Self, LineError> {
         let (core, (), steps) = read_lines(text, |_| Ok(()))?;
         Ok(Self { core, steps })
     }
 
-    /// Reads a file.
+    /// Loads a node trace from a file.
     ///
     /// # Errors
-    /// The file cannot be read, is too long, or has a malformed line.
+    /// Fails if the file cannot be read, is too large, or has an invalid line.
     pub fn load(file: &Path) -> Result<Self, TraceError> {
         Self::read(&read_file(file)?).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }

@@ -1,4 +1,4 @@
-//! What clients do in a plan: who asks what of whom, and what comes of an answer that does not come.
+//! Client operations in a plan: the request, its coordinator, and the client's behavior when it gets no answer.
 
 use crate::names::{self, Blob};
 use quorate_core::types::id::NodeId;
@@ -8,48 +8,50 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Op {
-    /// Not before this time, and not before the client's operation before it has ended.
+    /// The earliest start time. The operation also waits for the client's previous one to finish.
     pub at: u64,
-    /// Its number, unique in the plan.
+    /// The operation's number, unique within the plan.
     pub op: u32,
-    /// Who asks.
+    /// The client.
     #[serde(rename = "c", with = "names::client")]
     pub client: u32,
-    /// What to do.
+    /// The kind of operation.
     #[serde(rename = "do")]
     pub what: Do,
-    /// Which key.
+    /// The key.
     pub key: Blob,
-    /// What a put writes.
+    /// The value of a put.
     #[serde(rename = "val", default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Blob>,
-    /// How long the value lasts: of a put, and of what says so anew. For ever if absent.
+    /// The TTL of a put or an expire operation. If absent, the value never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasts: Option<Lasts>,
-    /// Which coordinator.
+    /// The coordinator.
     #[serde(with = "names::node")]
     pub via: NodeId,
-    /// How many homes.
+    /// The consistency level.
     #[serde(default, skip_serializing_if = "Level::is_keyspace")]
     pub level: Level,
-    /// Carries the version that this client last saw of the key, so that the write goes above it.
+    /// Whether the request carries the causal context that this client last saw for the key, so that a write supersedes
+    /// it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub context: bool,
-    /// Carries a version that nobody has given it, so many microseconds ahead of true time; behind it if negative.
+    /// If set, the request carries a forged version this many microseconds ahead of true time, or behind it if
+    /// negative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forged: Option<i64>,
-    /// Carries an operation id.
+    /// Whether the request carries an operation ID.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub id: bool,
-    /// The client goes away after so long, without waiting for the answer.
+    /// If set, the client disconnects after this long without waiting for the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone: Option<u64>,
-    /// What the client does when the outcome is unknown.
+    /// The client's retry behavior when the outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
 }
 
-/// What an operation does.
+/// The kind of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Do {
@@ -59,14 +61,14 @@ pub enum Do {
     Put,
     /// Delete.
     Delete,
-    /// Say anew how long the value lasts.
+    /// Change the value's TTL.
     Expire,
-    /// Write, if the key still holds what this client last saw of it.
+    /// Compare-and-set: write only if the key still holds what this client last saw.
     Swap,
 }
 
 impl Do {
-    /// The word that stands in plans and in what is told of a run.
+    /// Returns the name used in plans and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -78,43 +80,43 @@ impl Do {
     }
 }
 
-/// How long a value lasts that does not last for ever.
+/// The TTL of a value that expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Lasts {
-    /// So many microseconds.
+    /// The value expires after this many microseconds.
     For(u64),
-    /// As long as the value that it replaces.
+    /// The value keeps the expiry of the value it replaces.
     AsBefore,
 }
 
-/// How many homes an operation waits for.
+/// A consistency level: the number of replicas that an operation waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
-    /// What the keyspace says.
+    /// The keyspace's default.
     #[default]
     Keyspace,
-    /// One home.
+    /// One replica.
     One,
-    /// Two homes.
+    /// Two replicas.
     Two,
-    /// A majority.
+    /// A majority of the replicas.
     Quorum,
-    /// Every home.
+    /// All replicas.
     All,
-    /// So many homes.
+    /// The given number of replicas.
     Homes(u8),
-    /// One home in the coordinator's region.
+    /// One replica in the coordinator's region.
     LocalOne,
-    /// A majority of the homes in the coordinator's region.
+    /// A majority of the replicas in the coordinator's region.
     LocalQuorum,
-    /// A majority of the homes in each region.
+    /// A majority of the replicas in each region.
     EachQuorum,
 }
 
 impl Level {
-    /// Each kind once.
+    /// One value of each variant.
     pub const ALL: [Self; 9] = [
         Self::Keyspace,
         Self::One,
@@ -132,22 +134,22 @@ impl Level {
     }
 }
 
-/// What a client does when an outcome is unknown.
+/// A client's retry behavior when an outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Retry {
-    /// Waits so long, then asks this coordinator with the version that the answer named, or in a chain with the same operation id: the
-    /// same operation.
+    /// Waits, then retries the same operation through `via`. The retry presents the version from the response or, for a
+    /// chain, the same operation ID.
     Present {
-        /// How long it waits first.
+        /// The delay before the retry.
         after: u64,
-        /// Whom it asks.
+        /// The coordinator of the retry.
         #[serde(with = "names::node")]
         via: NodeId,
     },
-    /// Does not wait for the answer: asks the same coordinator again after so long, with the same operation id.
+    /// Resends the request to the same coordinator with the same operation ID, without waiting for the response.
     SameId {
-        /// When it asks again.
+        /// The delay before the retry.
         after: u64,
     },
 }

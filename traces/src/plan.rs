@@ -1,11 +1,10 @@
-//! Everything a run of a cluster depends on, as data.
+//! Plans: all inputs of a simulated cluster run, as data.
 //!
-//! A plan is a script for a stage play: who plays, what the stage is like, who says what when, and what goes wrong when.
-//! It holds the explicit times of all client operations and of all faults, so that each can be taken out alone and the
-//! rest stays as it was. What is left to chance (latencies, which messages a lossy period loses) comes from streams that
-//! are split from [`Plan::seed`], one per purpose and link.
+//! A plan describes the cluster and its environment, and lists every client operation and fault with an explicit time.
+//! Any one of them can therefore be removed without affecting the rest. Random decisions, such as latencies and which
+//! messages are lost, come from streams derived from the plan's seed, one per purpose and link.
 //!
-//! All times are whole microseconds of virtual time; there is no floating-point number in a plan.
+//! All times are whole microseconds of virtual time. A plan contains no floating-point numbers.
 
 use crate::directive::Directive;
 use crate::fault::FaultRecord;
@@ -15,200 +14,204 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use serde::{Deserialize, Serialize};
 
-/// Everything a run depends on.
+/// All inputs of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The name of the scenario it was drawn for.
+    /// The name of the scenario it was generated for.
     pub scenario: String,
-    /// Cluster, patience, network, disks, clocks, scheduler, phases.
+    /// The static configuration: cluster, timeouts, network, disks, clocks, scheduler and phases.
     pub shape: Shape,
-    /// Client operations, by time.
+    /// The client operations, sorted by time.
     pub ops: Vec<Op>,
-    /// What goes wrong, by time.
+    /// The faults, sorted by time.
     pub faults: Vec<FaultRecord>,
-    /// What is decided about single messages, whatever the streams say.
+    /// Decisions about individual messages, which override the random streams.
     pub directives: Vec<Directive>,
 }
 
-/// The part of a plan that is not a schedule: the `cfg` line of a trace.
+/// The static configuration of a plan, stored in the `cfg` line of a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shape {
-    /// What the streams are split from, and the nodes' own generators are seeded with.
+    /// The seed of all random streams and of the nodes' own RNGs.
     #[serde(with = "names::seed")]
     pub seed: u64,
-    /// Members and keyspaces.
+    /// The members and keyspaces.
     pub cluster: Cluster,
-    /// How patient nodes and clients are.
+    /// The timeouts and limits of nodes and clients.
     pub patience: Patience,
-    /// Latencies and order.
+    /// Network latency and ordering.
     pub net: NetworkPlan,
     /// Disk latencies and log sizes.
     pub disk: DiskPlan,
-    /// One clock for each node, in order of their numbers.
+    /// One clock per node, in order of node ID.
     pub clocks: Vec<ClockPlan>,
-    /// Who is next.
+    /// The policy that picks the next event.
     pub scheduler: Scheduler,
-    /// What is demanded, and when everything is healed.
+    /// The time at which faults heal, and the liveness requirement.
     pub phases: Phases,
-    /// A configuration service that replaces homes and lets nodes in. Without one the founding is all there is.
+    /// A configuration service that replaces replicas and admits nodes. Without one, the bootstrap configuration never
+    /// changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServicePlan>,
-    /// From where nodes and their logs count, as if they had served for years: at most 2^63.
+    /// The initial value of node counters and log positions, at most 2^63. A large value simulates years of service.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub counters_from: u64,
-    /// The same for epochs and terms. Not with a service that tells each node of every change.
+    /// The initial value of epochs and terms. Not allowed with a service that delivers changes to the nodes directly.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub epochs_from: u64,
 }
 
-/// What a configuration service does: it lets in whoever asks, and once replaces one home of every partition.
+/// The behavior of the simulated configuration service. It admits every node that asks, and replaces one replica of
+/// every partition once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServicePlan {
-    /// Not before this time the homes are replaced.
+    /// The earliest time at which the replicas are replaced.
     pub at: u64,
-    /// How long after its commit each node is told of a change, one for each machine.
+    /// For each machine, the delay between the commit of a change and its delivery to that node.
     pub told_after: Vec<u64>,
-    /// Who is told of the replacement only when it is complete.
+    /// The nodes that learn of the replacement only once it is complete.
     #[serde(with = "names::nodes", default)]
     pub late: Vec<NodeId>,
-    /// Every key is read and written back before the new homes take over. Otherwise what only the replaced home holds
-    /// is lost, and a run must say so.
+    /// Whether every key is read and written back before the new replicas take over. Otherwise data held only by the
+    /// replaced replica is lost, and the run must report it.
     pub copies: bool,
-    /// The cluster decides on its changes itself: the service proposes them, and lets in whoever asks, as an operator would.
+    /// Whether changes go through the cluster's own Raft log. The service then only proposes changes and admissions, as
+    /// an operator would.
     #[serde(default)]
     pub proposes: bool,
-    /// So often the cluster is asked to decide something that changes nothing, until everything heals; 0 is never. Then there
-    /// is always something under way that an election could lose.
+    /// The interval between no-op proposals until faults heal, or 0 for none. They keep an entry in flight that an
+    /// election could lose.
     #[serde(default)]
     pub chores: u64,
-    /// Which node is to leave once its homes are replaced; 0 for none.
+    /// The node that leaves once its replicas are replaced, or 0 for none.
     #[serde(default)]
     pub leaves: u32,
-    /// No homes are replaced: it only looks after members that have lost something.
+    /// If set, no replicas are replaced. The service only handles members that have lost data.
     #[serde(default)]
     pub moves_nothing: bool,
-    /// It gives an empty disk to whoever stays out, and starts a member again that cannot read some of its rows.
+    /// Whether the service acts as an operator: it gives fenced nodes an empty disk, and restarts members that have
+    /// unreadable rows.
     #[serde(default)]
     pub mends: bool,
 }
 
-/// Who the members are and what they keep.
+/// The members and keyspaces of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
-    /// How many nodes: `n1` to this number.
+    /// The number of bootstrap nodes, named `n1` upward.
     pub nodes: u32,
-    /// Homes per partition.
+    /// The replication factor: replicas per partition.
     pub rf: u8,
-    /// Partitions: a power of two from 16 to 16,384.
+    /// The number of partitions: a power of two from 16 to 16,384.
     pub partitions: u16,
-    /// Racks; node `i` stands in rack `i % racks`. 1 means that all stand together.
+    /// The number of racks. Node `i` is in rack `i % racks`.
     pub racks: u32,
-    /// Regions; node `i` stands in region `i % regions`. 1 means that there are none.
+    /// The number of regions. Node `i` is in region `i % regions`; 1 disables regions.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub regions: u32,
-    /// What is kept, and how it is judged.
+    /// The keyspaces, and the consistency that each is checked for.
     pub keyspaces: Vec<KeyspacePlan>,
-    /// When nodes that the founding does not know are created, blank: the one after the last founder first.
+    /// The times at which nodes outside the bootstrap configuration start with an empty disk, in order of node ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joins: Vec<u64>,
 }
 
 impl Cluster {
-    /// All nodes of a run: founders, and those that are created later.
+    /// Returns the total number of nodes in the run, including those that join later.
     pub fn machines(&self) -> u32 {
         self.nodes + self.joins.len() as u32
     }
 }
 
-/// All keys with one prefix.
+/// A keyspace: all keys with one prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyspacePlan {
-    /// The prefix.
+    /// The key prefix.
     pub prefix: String,
     /// How conflicts are resolved.
     pub mode: Mode,
-    /// Copies.
+    /// The number of replicas (N).
     pub n: u8,
-    /// Homes that a read waits for.
+    /// The read quorum (R).
     pub r: u8,
-    /// Homes that a write waits for.
+    /// The write quorum (W).
     pub w: u8,
-    /// Others may stand in for homes that cannot be reached.
+    /// Whether quorums are sloppy, so that fallback nodes can replace unreachable replicas.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sloppy: bool,
-    /// Copies in each region, in order of their numbers; spread over all of them where none is named.
+    /// The number of replicas in each region, in region order. If empty, replicas are spread over all regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<u8>,
-    /// Whether its histories must be linearizable. True for every register; a scenario may demand it of others.
+    /// Whether its histories must be linearizable. Always true for registers; a scenario may require it of other modes.
     pub linearizable: bool,
 }
 
-/// How patient nodes and clients are; microseconds unless the name says otherwise.
+/// The timeouts and limits of nodes and clients. Durations are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Patience {
-    /// A coordinator's time for a request.
+    /// The coordinator's request timeout.
     pub request: u64,
-    /// Until a silent home is asked again.
+    /// The interval before a request is resent to a replica that has not answered.
     pub resend: u64,
-    /// Between introductions of a new boot.
+    /// The interval between identity introductions after a restart.
     pub introduce: u64,
-    /// How far a stamp may run ahead.
+    /// The maximum distance that an HLC timestamp may be ahead of the wall clock.
     pub drift_max: u64,
-    /// Dots per durable lease; a count.
+    /// The number of dots per durable reservation.
     pub sequence_lease: u64,
-    /// Requests that a coordinator works on at once; a count.
+    /// The maximum number of concurrent requests per coordinator.
     pub in_flight_max: u32,
-    /// Bytes of writes that may wait on a node before it takes in no other.
+    /// The maximum size in bytes of the writes waiting on a node. Further writes are rejected.
     #[serde(default = "waiting_bytes_max")]
     pub waiting_bytes_max: u64,
-    /// Operation ids that a coordinator remembers; a count.
+    /// The number of operation IDs that a coordinator remembers.
     pub remembered_max: u32,
-    /// The longest value, in bytes.
+    /// The maximum value size in bytes.
     pub value_bytes_max: u32,
-    /// Values that a key of siblings keeps before it takes no other; a count.
+    /// The maximum number of siblings per key.
     #[serde(default = "siblings_max")]
     pub siblings_max: u16,
-    /// Bytes of keys that a node notes for homes that were away.
+    /// The maximum size in bytes of the hints on a node.
     #[serde(default = "hint_bytes_max")]
     pub hint_bytes_max: u32,
-    /// For how long a node notes by key what a home misses.
+    /// The maximum time for which a node stores hints for an unreachable replica.
     #[serde(default = "hint_age_max")]
     pub hint_age_max: u64,
-    /// Bytes of what a home has missed that one node may have on its way to it.
+    /// The maximum number of bytes in flight from one node to a replica during hint replay.
     #[serde(default = "hint_window_bytes")]
     pub hint_window_bytes: u32,
-    /// How often a node compares what it holds with the next of its peers; never, if 0.
+    /// The anti-entropy interval, or 0 to disable it.
     #[serde(default)]
     pub repair: u64,
-    /// How long a voter waits at least for a leader before it stands for election; 0 where nobody votes.
+    /// The minimum Raft election timeout, or 0 to disable elections.
     #[serde(default)]
     pub election: u64,
-    /// How many members vote at most.
+    /// The maximum number of Raft voters.
     #[serde(default = "voters_max")]
     pub voters_max: u8,
-    /// How often a node asks another one whether it is there; never, if 0.
+    /// The SWIM probe interval, or 0 to disable probing.
     #[serde(default)]
     pub probe: u64,
-    /// How long a member of a chain may answer reads alone after it has asked for that; never, if 0. See also
+    /// The duration of a chain member's read lease, measured from its request, or 0 to disable leases. See also
     /// [`Self::LEASE_PER_NODE`].
     #[serde(default, with = "lease")]
     pub lease: u64,
-    /// How long a client waits for an answer before it gives up.
+    /// The client's timeout.
     pub client: u64,
 }
 
 impl Patience {
-    /// A value of [`Self::lease`], written `"per-node"` in a trace: every process draws its own lease timeout, and an
-    /// election timeout of at least [`Self::election`], from the plan's seed.
+    /// A special value of [`Self::lease`], written `"per-node"` in a trace. Each process then derives its own lease
+    /// duration, and an election timeout of at least [`Self::election`], from the plan's seed.
     pub const LEASE_PER_NODE: u64 = u64::MAX;
 }
 
-/// A lease in a trace: microseconds or `"per-node"`.
+/// Serializes a lease as microseconds or `"per-node"`.
 mod lease {
     use super::Patience;
     use serde::de::Error;
@@ -230,158 +233,158 @@ mod lease {
         }
         let value = Value::deserialize(from)?;
         let lease = if value == PER_NODE { Some(Patience::LEASE_PER_NODE) } else { value.as_u64() };
-        lease.ok_or_else(|| D::Error::custom("a lease is a number of microseconds or \"per-node\""))
+        lease.ok_or_else(|| D::Error::custom("lease must be a number of microseconds or \"per-node\""))
     }
 }
 
-/// What nodes keep unless they are told otherwise, as in traces of the time before there were siblings.
+/// The node's default, for traces that omit the field.
 const fn siblings_max() -> u16 {
     64
 }
 
-/// Likewise.
+/// The node's default, for traces that omit the field.
 const fn waiting_bytes_max() -> u64 {
     256 << 20
 }
 
-/// Likewise.
+/// The node's default, for traces that omit the field.
 const fn hint_bytes_max() -> u32 {
     64 << 20
 }
 
-/// Likewise.
+/// The node's default, for traces that omit the field.
 const fn hint_age_max() -> u64 {
     3 * 3_600_000_000
 }
 
-/// Likewise.
+/// The node's default, for traces that omit the field.
 const fn hint_window_bytes() -> u32 {
     256 << 10
 }
 
-/// Likewise.
+/// The node's default, for traces that omit the field.
 const fn voters_max() -> u8 {
     5
 }
 
-/// How long something takes.
+/// A latency distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Latency {
-    /// Anything between the two, each as likely.
+    /// Uniform between `min` and `max`.
     Uniform {
-        /// The shortest.
+        /// The minimum.
         min: u64,
-        /// The longest.
+        /// The maximum.
         max: u64,
     },
-    /// A floor, and a memoryless wait with this mean.
+    /// A minimum plus an exponentially distributed delay.
     Exponential {
-        /// The shortest.
+        /// The minimum.
         min: u64,
-        /// Mean of what is added.
+        /// The mean of the added delay.
         mean: u64,
     },
-    /// A floor, and a wait that is doubled again and again with a chance of one in four: a heavy tail up to `max`.
+    /// A minimum plus a delay that is repeatedly doubled with probability 1/4, which gives a heavy tail up to `max`.
     HeavyTail {
-        /// The shortest.
+        /// The minimum.
         min: u64,
-        /// What is added most often.
+        /// The added delay before any doubling.
         unit: u64,
-        /// The longest.
+        /// The maximum.
         max: u64,
     },
 }
 
-/// The network when nothing is wrong with it.
+/// The behavior of the network without faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkPlan {
-    /// From one node to another.
+    /// The latency between two nodes.
     pub latency: Latency,
-    /// Added between different racks.
+    /// The extra latency between racks.
     pub rack_penalty: u64,
-    /// Added between different regions.
+    /// The extra latency between regions.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub region_penalty: u64,
-    /// From a client to its node, and back.
+    /// The latency between a client and its node, in either direction.
     pub client_latency: Latency,
-    /// Messages of one link keep their order, as on a TCP stream; otherwise each goes alone, as datagrams do.
+    /// Whether each link preserves message order, like TCP. Otherwise messages are independent, like datagrams.
     pub fifo: bool,
-    /// Bytes per second of each link; 0 means that size does not matter.
+    /// The bandwidth of each link in bytes per second, or 0 for unlimited.
     pub bandwidth: u64,
 }
 
-/// Disks and logs when nothing is wrong with them.
+/// The behavior of disks and logs without faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskPlan {
-    /// One write call.
+    /// The latency of a write.
     pub write: Latency,
-    /// One sync call.
+    /// The latency of a sync.
     pub sync: Latency,
-    /// Size of a log segment.
+    /// The size of a log segment.
     pub segment_bytes: u32,
-    /// The longest batch.
+    /// The maximum batch size.
     pub batch_bytes_max: u32,
-    /// Alignment of batches.
+    /// The alignment of batches.
     pub block_bytes: u32,
-    /// Batches that the tree takes in before it is flushed.
+    /// The number of batches applied to the tree between flushes.
     pub flush_after_batches: u32,
-    /// How long a flush takes.
+    /// The duration of a flush.
     pub flush: u64,
 }
 
-/// One node's clocks when the run begins.
+/// The state of one node's clocks at the start of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClockPlan {
-    /// How far the wall is ahead of true time; negative if behind.
+    /// The offset of the wall clock from true time. Negative values are behind.
     pub skew: i64,
-    /// How much too fast both clocks run, in parts per million; -500,000 is half speed.
+    /// The excess rate of both clocks in parts per million; -500,000 is half speed.
     pub drift_ppm: i64,
-    /// The wall moves in steps of so many microseconds; 1 is a fine clock.
+    /// The resolution of the wall clock in microseconds.
     pub tick: u64,
 }
 
-/// Which of the pending events comes next.
+/// The policy that picks the next pending event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Scheduler {
-    /// By time; events of one microsecond in an order drawn from a stream.
+    /// By time. Events in the same microsecond run in random order.
     Latency,
-    /// Time moves in windows; within one, every pending event is as likely to be next.
+    /// Time advances in windows. Within a window, the next event is chosen uniformly at random.
     Uniform {
-        /// Length of a window.
+        /// The length of a window.
         window: u64,
     },
-    /// Probabilistic concurrency testing: within a window the node with the highest priority goes first, and a few
-    /// times in the run a node falls to the lowest.
+    /// Probabilistic concurrency testing (PCT). Within a window the node with the highest priority runs first, and at a
+    /// few points in the run a node drops to the lowest priority.
     Pct {
-        /// Length of a window.
+        /// The length of a window.
         window: u64,
-        /// At which event counts a priority changes.
+        /// The event counts at which a priority changes.
         changes: Vec<u64>,
     },
-    /// By time, but some messages are held back long.
+    /// By time, but some messages get a long extra delay.
     DelayBounded {
-        /// How many in a million.
+        /// The rate of delayed messages, per million.
         per_million: u32,
-        /// How long.
+        /// The extra delay.
         by: u64,
     },
 }
 
-/// Who reads each key once everything is healed: a read repairs what it finds, and so may hide what is missing.
+/// The final reads of each key after all faults have healed. Read repair can hide missing data, so some runs read less.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LastReads {
-    /// Every home is asked, through one node after the other.
+    /// Read from all replicas, through each node in turn.
     #[default]
     Everywhere,
-    /// One node does, as any client would through it.
+    /// Read through one node, as an ordinary client would.
     OneNode,
-    /// Nobody.
+    /// No final reads.
     Nobody,
 }
 
@@ -391,22 +394,23 @@ impl LastReads {
     }
 }
 
-/// What is demanded of the run, and when.
+/// The phases of a run and the requirements of each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Phases {
-    /// When everything is healed: until then only safety is demanded.
+    /// The time at which all faults heal. Until then, only safety is required.
     pub heal_at: u64,
-    /// Within so long after healing, or after the last planned operation has ended if that is later, the cluster must serve, and
-    /// have converged. `None`: safety only.
+    /// The time within which the cluster must serve requests and converge. It starts at healing or at the end of the
+    /// last planned operation, whichever is later. `None` checks safety only.
     pub live_within: Option<u64>,
-    /// On every link the first question of each last read is lost: whoever is silent must be asked again.
+    /// Whether the first query of each final read is dropped on every link, which forces a retransmission.
     #[serde(default, skip_serializing_if = "is_false")]
     pub ask_twice: bool,
-    /// Who reads each key once everything is healed.
+    /// The final reads after all faults have healed.
     #[serde(default, skip_serializing_if = "LastReads::is_usual")]
     pub last_reads: LastReads,
-    /// Nothing reads this. Older traces say so of runs in which disks may lie; now it follows from what such a disk does.
+    /// Ignored. Older traces set it for runs whose disks may fake syncs; the simulator derives this from the disk's
+    /// behavior.
     #[serde(default, skip_serializing_if = "is_false")]
     pub durability_void: bool,
 }

@@ -1,19 +1,20 @@
-//! Plan traces: a run that re-runs, and what is expected of it. `NAME.trace.jsonl`.
+//! Plan traces (`NAME.trace.jsonl`): a reproducible run and its expected result.
 //!
 //! ```text
-//! {"quorate_trace":1,"name":..,"scenario":..,"core":..,"expect":{..},"origin":{..}}    first, once
-//! {"cfg":{..}}                                                                          second, once
+//! {"quorate_trace":1,"name":..,"scenario":..,"core":..,"expect":{..},"origin":{..}}    first line
+//! {"cfg":{..}}                                                                          second line
 //! {"at":0,"op":1,"c":"c1","do":"put","key":"reg/k3","val":"v7","via":"n2"}              client operations
 //! {"at":1201000,"fault":"partition","a":["n1"],"b":["n3"],"until":1699000}              faults
-//! {"m":"n4>n3/Query#7","act":"drop"}                                                    decisions about messages
-//! {"step":800,"digest":"q:…"}                                                           digests on the way
-//! {"end":1311,"digest":"q:…"}                                                           last, at most once
+//! {"m":"n4>n3/Query#7","act":"drop"}                                                    message directives
+//! {"step":800,"digest":"q:…"}                                                           checkpoint digests
+//! {"end":1311,"digest":"q:…"}                                                           optional last line
 //! ```
 //!
-//! One thing per line, keys in a fixed order, whole microseconds: so `git diff`, `grep` and `jq` work. An unknown kind of
-//! line or field is an error, except that a kind beginning with `x-` is skipped and lost.
+//! Each line holds one record, with keys in a fixed order and times in whole microseconds, so that `git diff`, `grep`
+//! and `jq` work well. Unknown fields and kinds of line are errors, except that kinds starting with `x-` are skipped
+//! and not preserved.
 //!
-//! Digests are for a binary built from the same sources (`core`); verdicts are always compared.
+//! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
 use crate::directive::Directive;
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
@@ -26,82 +27,82 @@ use std::path::Path;
 
 /// The version of the file format.
 const VERSION: u32 = 1;
-/// The most operations, faults or directives of one trace.
+/// Maximum number of operations, faults or directives in one trace, for each kind.
 const RECORDS_MAX: usize = 1 << 20;
 
 /// A recorded run of a whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanTrace {
-    /// The trace's name, as its file's.
+    /// The trace's name, which matches its file name.
     pub name: String,
-    /// Hash of the sources of core and simulator that the digests are of; empty if unknown.
+    /// The source hash of the build that produced the digests, or empty if unknown.
     pub core: String,
-    /// What a run of the plan must come to, on the current tree.
+    /// The expected result of running the plan with the current code.
     pub expect: Expect,
-    /// Where the trace comes from.
+    /// The trace's provenance.
     pub origin: Origin,
-    /// What is run.
+    /// The plan to run.
     pub plan: Plan,
-    /// Digests on the way.
+    /// The digests at intermediate steps.
     pub checkpoints: Vec<Checkpoint>,
-    /// The digest at the end.
+    /// The final digest.
     pub end: Option<End>,
 }
 
-/// How a run can end, in one word.
+/// The verdict of a run, without details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VerdictWord {
-    /// Everything holds.
+    /// All properties hold.
     Ok,
-    /// A property is broken.
+    /// A property is violated.
     Violation,
-    /// A budget ended before there was an answer.
+    /// A budget was exhausted before a verdict was reached.
     Unknown,
 }
 
-/// What a run must come to.
+/// The expected result of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expect {
     /// The verdict.
     pub verdict: VerdictWord,
-    /// Which property is broken, for a violation.
+    /// The violated property, if the verdict is a violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub property: Option<String>,
-    /// Of which key, where it concerns one.
+    /// The affected key, if the violation concerns one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
 
-/// Where a trace comes from.
+/// The provenance of a trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Origin {
-    /// The seed that drew it, on that commit.
+    /// The seed that generated the plan at `commit`.
     #[serde(with = "names::seed")]
     pub seed: u64,
-    /// The commit.
+    /// The commit at which it was found.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// What was broken when it was found, if it has been mended since.
+    /// The property that it originally violated, if the bug has since been fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub violated: Option<String>,
-    /// How many events the run had before it was made small.
+    /// The number of events in the run before shrinking.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shrunk_from_events: Option<u64>,
-    /// Why it is kept, in a few words.
+    /// A short description of why the trace is kept.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub story: String,
 }
 
-/// The digest after so many events.
+/// The digest of a run after a number of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Checkpoint {
-    /// How many events.
+    /// The number of events.
     pub step: u64,
-    /// Their fold.
+    /// The digest of those events.
     #[serde(with = "names::digest")]
     pub digest: u64,
 }
@@ -110,9 +111,9 @@ pub struct Checkpoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct End {
-    /// How many events.
+    /// The number of events.
     pub end: u64,
-    /// Their fold.
+    /// The digest of those events.
     #[serde(with = "names::digest")]
     pub digest: u64,
 }
@@ -136,7 +137,7 @@ struct Cfg {
 }
 
 impl PlanTrace {
-    /// The file's text.
+    /// Serializes the trace.
     pub fn write(&self) -> String {
         let Self { name, core, expect, origin, plan, checkpoints, end } = self;
         let mut text = String::new();
@@ -160,23 +161,23 @@ impl PlanTrace {
         text
     }
 
-    /// The trace that a text holds.
+    /// Parses a trace.
     ///
     /// # Errors
-    /// The first line that is not what it should be.
+    /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
         let mut lines = lines(text);
-        let first = lines.next().unwrap_or_else(|| Err(at_end(0, "an empty file is no trace")))?;
+        let first = lines.next().unwrap_or_else(|| Err(at_end(0, "the file is empty")))?;
         let Some(version) = first.fields.get("quorate_trace") else {
-            return Err(first.wrong("a trace begins with {\"quorate_trace\":1,…}"));
+            return Err(first.wrong("a trace must begin with {\"quorate_trace\":1,…}"));
         };
         if version.as_u64() != Some(u64::from(VERSION)) {
-            return Err(first.wrong(format!("this is trace format {version}; this program reads {VERSION}")));
+            return Err(first.wrong(format!("unsupported trace format {version}; this build reads format {VERSION}")));
         }
         let header: Header = first.parse()?;
         let second = lines.next().unwrap_or_else(|| Err(at_end(1, "the cfg line is missing")))?;
         if !second.fields.contains_key("cfg") {
-            return Err(second.wrong("the second line of a trace is {\"cfg\":{…}}"));
+            return Err(second.wrong("the second line of a trace must be {\"cfg\":{…}}"));
         }
         let Cfg { cfg: shape } = second.parse()?;
         check_shape(&second, &shape)?;
@@ -192,7 +193,7 @@ impl PlanTrace {
 
     fn add(&mut self, line: &Line<'_>, numbers: &mut BTreeSet<u32>) -> Result<(), LineError> {
         if self.end.is_some() {
-            return Err(line.wrong("nothing follows the end line"));
+            return Err(line.wrong("unexpected line after the end line"));
         }
         let has = |field: &str| line.fields.contains_key(field);
         let plan = &mut self.plan;
@@ -221,24 +222,24 @@ impl PlanTrace {
         } else if has("end") {
             self.end = Some(line.parse()?);
         } else if !line.fields.keys().any(|field| field.starts_with("x-")) {
-            return Err(line.wrong("neither op, fault, m, step nor end: an unknown kind of line"));
+            return Err(line.wrong("unknown kind of line; expected op, fault, m, step or end"));
         }
         Ok(())
     }
 
-    /// Reads a file.
+    /// Loads a trace from a file.
     ///
     /// # Errors
-    /// The file cannot be read, is too long, or a line is not what it should be.
+    /// Fails if the file cannot be read, is too large, or has an invalid line.
     pub fn load(file: &Path) -> Result<Self, TraceError> {
         let text = read_file(file)?;
         Self::read(&text).map_err(|error| TraceError::Line { file: file.to_owned(), error })
     }
 
-    /// Writes a file, making its folder if need be.
+    /// Saves the trace to a file, creating its directory if needed.
     ///
     /// # Errors
-    /// The file system said no.
+    /// Fails on a file system error.
     pub fn save(&self, file: &Path) -> Result<(), TraceError> {
         let failed = |source| TraceError::File { file: file.to_owned(), source };
         if let Some(folder) = file.parent() {
@@ -261,10 +262,10 @@ fn check_node(line: &Line<'_>, plan: &Plan, node: u32) -> Result<(), LineError> 
     if (1..=nodes).contains(&node) {
         return Ok(());
     }
-    Err(line.wrong(format!("n{node} is no member: the cluster has n1 to n{nodes}")))
+    Err(line.wrong(format!("n{node} is not a member: the cluster has n1 to n{nodes}")))
 }
 
-/// What a simulator must be able to rely on without looking again.
+/// Validates the configuration, so that the simulator can rely on it without further checks.
 fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
     let Shape { cluster, clocks, disk, phases, .. } = shape;
     let facts = [
@@ -273,7 +274,7 @@ fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
         (cluster.regions >= 1, "cluster.regions must be at least 1"),
         (
             shape.service.as_ref().is_none_or(|service| service.told_after.len() >= cluster.machines() as usize),
-            "there must be a service.told_after for each node",
+            "service.told_after must have an entry for each node",
         ),
         (clocks.len() == cluster.machines() as usize, "there must be one clock for each node"),
         (clocks.iter().all(|clock| clock.tick >= 1), "clocks.tick must be at least 1"),
@@ -283,7 +284,7 @@ fn check_shape(line: &Line<'_>, shape: &Shape) -> Result<(), LineError> {
         (shape.epochs_from <= 1 << 63, "epochs_from must be at most 2^63"),
         (
             shape.epochs_from == 0 || shape.service.as_ref().is_none_or(|service| service.proposes),
-            "epochs_from needs a service that proposes, or none",
+            "epochs_from requires service.proposes, or no service",
         ),
         (phases.heal_at <= 86_400_000_000, "phases.heal_at must be within a day"),
     ];

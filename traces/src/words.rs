@@ -1,15 +1,15 @@
-//! A fault in one line, as people read it: `partition n1 | n2 n3 until 1.6s`, `slow-disk n2 by 40ms until 2s`.
+//! One-line descriptions of faults, such as `partition n1 | n2 n3 until 1.6s` or `slow-disk n2 by 40ms until 2s`.
 //!
-//! The line is made of the fields that the fault is written with, so a new kind needs nothing here: two lists of nodes are
-//! two sides, and the names of [`SPANS`] hold times.
+//! The line is built from the fault's serialized fields, so a new kind of fault needs no code here. Two node lists are
+//! shown as two sides, and the fields named in [`SPANS`] are shown as durations.
 
 use crate::Fault;
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// Fields that hold a span of time in microseconds.
+/// Fields that hold a duration in microseconds.
 const SPANS: [&str; 4] = ["by", "down", "period", "within"];
-/// Fields that hold a moment of the run, in microseconds.
+/// Fields that hold a point in time, in microseconds since the start of the run.
 const MOMENTS: [&str; 2] = ["taken", "until"];
 
 impl fmt::Display for Fault {
@@ -21,7 +21,7 @@ impl fmt::Display for Fault {
         if let Self::HomesCut { key, .. } = self {
             fields.insert("key".to_owned(), key.to_string().into());
         }
-        // When it ends is said last, whatever else there is.
+        // Always print the end time last.
         let until = fields.remove("until").map(|until| ("until".to_owned(), until));
         for (name, value) in fields.into_iter().chain(until) {
             match (&name[..], value) {
@@ -38,7 +38,8 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Whom it concerns: one node, or two sides that a cut keeps apart, or one that does not reach the other.
+/// Removes and formats the affected nodes: one node, the two sides of a partition, or the senders and receivers of a
+/// one-way fault.
 fn sides(fields: &mut Map<String, Value>) -> Option<String> {
     let mut side = |name: &str| match fields.remove(name)? {
         Value::Array(nodes) => Some(nodes.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")),
@@ -54,13 +55,13 @@ fn sides(fields: &mut Map<String, Value>) -> Option<String> {
     Some(format!("{} → {}", side("from")?, side("to")?))
 }
 
-/// `1 client`, `3 clients`.
+/// Formats a count with a singular or plural noun: `1 client`, `3 clients`.
 pub fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Text for between the tags and in the quoted attributes of HTML and XML. Characters that XML cannot hold become a question
-/// mark.
+/// Escapes text for HTML and XML element content and quoted attributes. Characters that XML cannot represent become
+/// `?`.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -78,7 +79,7 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// `1.5s`, `40ms`, `-3us`: whole numbers where they are exact.
+/// Formats a duration exactly, without trailing zeros: `1.5s`, `40ms`, `-3us`.
 pub fn span(micros: i64) -> String {
     let (sign, micros) = (if micros < 0 { "-" } else { "" }, micros.unsigned_abs());
     let (unit, size) = match micros {

@@ -1,4 +1,4 @@
-//! Files that are not traces: each is refused, and the error names the line and what is wrong with it.
+//! Tests that malformed traces are rejected with an error that names the line and the problem.
 
 use quorate_traces::{NodeTrace, PlanTrace};
 
@@ -29,7 +29,7 @@ fn a_whole_trace_is_read_and_written_as_it_was() {
     let directive = r#"{"m":"n1>n2/Store#3","act":"delay","by":500}"#;
     let end = r#"{"end":12,"digest":"q:0123456789abcdef"}"#;
     let text = file(&[HEADER, CFG, OP, FAULT, directive, r#"{"step":8,"digest":"q:00000000000000ff"}"#, end]);
-    let trace = PlanTrace::read(&text).expect("it is whole");
+    let trace = PlanTrace::read(&text).expect("the trace is valid");
     assert_eq!(trace.write().trim_end(), text);
     let foreign = file(&[HEADER, CFG, r#"{"x-note":"made by hand"}"#, OP]);
     assert_eq!(PlanTrace::read(&foreign).expect("x- lines are skipped").plan.ops.len(), 1);
@@ -39,21 +39,21 @@ fn a_whole_trace_is_read_and_written_as_it_was() {
 fn every_malformed_trace_names_its_line() {
     let long = format!("{{\"x-note\":\"{}\"}}", "y".repeat(5 << 20));
     for (lines, expected) in [
-        (vec![], "line 1: an empty file is no trace"),
+        (vec![], "line 1: the file is empty"),
         (vec!["hello"], "line 1: expected value"),
         (vec!["[1]"], "line 1: not a JSON object"),
-        (vec![r#"{"quorate_history":1}"#], "line 1: a trace begins with"),
-        (vec![r#"{"quorate_trace":2}"#], "line 1: this is trace format 2"),
+        (vec![r#"{"quorate_history":1}"#], "line 1: a trace must begin with"),
+        (vec![r#"{"quorate_trace":2}"#], "line 1: unsupported trace format 2"),
         (vec![r#"{"quorate_trace":1}"#], "line 1: missing field"),
         (vec![HEADER], "line 2: the cfg line is missing"),
-        (vec![HEADER, OP], "line 2: the second line of a trace is"),
+        (vec![HEADER, OP], "line 2: the second line of a trace must be"),
         (vec![HEADER, &CFG.replace("\"nodes\":3", "\"nodes\":0")], "line 2: cluster.nodes must be 1 to 1000"),
         (vec![HEADER, &CFG.replace("\"nodes\":3", "\"nodes\":4")], "line 2: there must be one clock for each node"),
         (vec![HEADER, &CFG.replace("\"tick\":1", "\"tick\":0")], "line 2: clocks.tick must be at least 1"),
         (vec![HEADER, &CFG.replace("\"racks\":1", "\"racks\":1,\"zones\":2")], "line 2: unknown field `zones`"),
         (vec![HEADER, &CFG.replace("\"seed\":\"0x7\"", "\"seed\":7")], "line 2: invalid type: integer `7`"),
         (vec![HEADER, CFG, OP, OP], "line 4: operation 1 occurs twice"),
-        (vec![HEADER, CFG, &OP.replace("n2", "n4")], "line 3: n4 is no member: the cluster has n1 to n3"),
+        (vec![HEADER, CFG, &OP.replace("n2", "n4")], "line 3: n4 is not a member: the cluster has n1 to n3"),
         (vec![HEADER, CFG, &OP.replace("n2", "n02")], "line 3: expected a name like n3, found \"n02\""),
         (vec![HEADER, CFG, &OP.replace("put", "append")], "line 3: unknown variant `append`"),
         (vec![HEADER, CFG, &OP.replace("\"via\"", "\"level\":\"most\",\"via\"")], "line 3: unknown variant `most`"),
@@ -63,13 +63,22 @@ fn every_malformed_trace_names_its_line() {
         (vec![HEADER, CFG, &OP.replace("\"at\":0", "\"at\":-1")], "line 3: invalid value: integer `-1`"),
         (vec![HEADER, CFG, &OP.replace("\"at\":0", "\"at\":0.5")], "line 3: invalid type: floating point"),
         (vec![HEADER, CFG, &FAULT.replace("partition", "earthquake")], "line 3: unknown variant `earthquake`"),
-        (vec![HEADER, CFG, &FAULT.replace("\"n3\"", "\"n9\"")], "line 3: n9 is no member"),
+        (vec![HEADER, CFG, &FAULT.replace("\"n3\"", "\"n9\"")], "line 3: n9 is not a member"),
         (vec![HEADER, CFG, &FAULT.replace("\"until\"", "\"by\":3,\"until\"")], "line 3: unknown field `by`"),
-        (vec![HEADER, CFG, r#"{"m":"n4-n3","act":"drop"}"#], "line 3: a message is named n4>n3/Query#7"),
+        (
+            vec![HEADER, CFG, r#"{"m":"n4-n3","act":"drop"}"#],
+            "line 3: invalid message name; expected the form n4>n3/Query#7",
+        ),
         (vec![HEADER, CFG, r#"{"m":"n1>n2/Query#1","act":"eat"}"#], "line 3: unknown variant `eat`"),
-        (vec![HEADER, CFG, r#"{"step":8,"digest":"q:12"}"#], "line 3: a digest is q: and 16 hex digits"),
-        (vec![HEADER, CFG, r#"{"end":1,"digest":"q:0000000000000001"}"#, OP], "line 4: nothing follows the end line"),
-        (vec![HEADER, CFG, r#"{"comment":"hi"}"#], "line 3: neither op, fault, m, step nor end"),
+        (
+            vec![HEADER, CFG, r#"{"step":8,"digest":"q:12"}"#],
+            "line 3: invalid digest; expected q: followed by 16 hex digits",
+        ),
+        (
+            vec![HEADER, CFG, r#"{"end":1,"digest":"q:0000000000000001"}"#, OP],
+            "line 4: unexpected line after the end line",
+        ),
+        (vec![HEADER, CFG, r#"{"comment":"hi"}"#], "line 3: unknown kind of line; expected op, fault, m, step or end"),
         (vec![HEADER, CFG, OP.split_at(30).0], "line 3: EOF while parsing"),
         (vec![HEADER, CFG, &long], "line 3: longer than"),
     ] {
@@ -81,11 +90,11 @@ fn every_malformed_trace_names_its_line() {
 #[test]
 fn every_malformed_node_trace_names_its_line() {
     for (text, expected) in [
-        ("", "line 1: an empty file is no trace"),
-        (HEADER, "line 1: a node trace begins with"),
+        ("", "line 1: the file is empty"),
+        (HEADER, "line 1: a node trace must begin with"),
         (r#"{"quorate_node":1}"#, "line 1: missing field `node`"),
         (r#"{"quorate_node":1,"node":"?"}"#, "line 1: the node's state is not base64"),
-        (r#"{"quorate_node":1,"node":"////"}"#, "line 1: the node's state is damaged"),
+        (r#"{"quorate_node":1,"node":"////"}"#, "line 1: the node's state is corrupt"),
     ] {
         let error = NodeTrace::read(text).expect_err(expected).to_string();
         assert!(error.starts_with(expected), "expected {expected:?}, found {error:?}");
@@ -95,6 +104,6 @@ fn every_malformed_node_trace_names_its_line() {
 #[test]
 fn errors_of_files_name_the_file() {
     let missing = std::path::Path::new("/nonexistent/a.trace.jsonl");
-    let error = PlanTrace::load(missing).expect_err("there is no such file").to_string();
+    let error = PlanTrace::load(missing).expect_err("the file does not exist").to_string();
     assert!(error.starts_with("/nonexistent/a.trace.jsonl: "), "{error}");
 }

@@ -1,16 +1,19 @@
-//! Draws histories that are valid by construction, or have one planted violation, and writes them to standard output.
+//! Generates histories that are valid by construction, or have one injected violation, and writes them to standard
+//! output.
 //!
 //! ```text
 //! cargo run --release -p quorate-checker --example generate -- SHAPE [--ops N] [--keys N] [--clients N] [--seed N]
 //!     [--unknown PERCENT] [--mix READS:WRITES:CAS] [--events] [--plant]
 //! ```
-//! Shapes: `unique` (values written once), `version` (values repeat, answers carry versions), `repeated` (values 0-4, no
-//! versions), `etcd` (a Jepsen log of an etcd register), `append` (texts with append),
-//! `set`, `queue`, `counter`, `mutex`, `txn-append` and `txn-wr` (transactions on lists and on registers). Every operation takes effect at one
-//! instant inside its interval; instants are drawn in order, so the answers are those of one real order. `--events`
-//! writes invocations and completions apart, in the order of time, as a recorder would. `--plant` makes one late read
-//! show a value that had surely been replaced when the read began: another write began after its write had ended, and
-//! was itself over.
+//!
+//! Shapes: `unique` (each value written once), `version` (values repeat, responses carry versions), `repeated` (values
+//! 0-4, no versions), `etcd` (a Jepsen log of an etcd register), `append` (text with append), `set`, `queue`,
+//! `counter`, `mutex`, `txn-append` and `txn-wr` (transactions on lists and on registers).
+//!
+//! Every operation takes effect at one instant within its interval. The instants are processed in order, so the results
+//! come from a real linearization. `--events` writes invocations and completions on separate lines in time order, as a
+//! recorder would. `--plant` makes one late read return a value that was definitely stale: another write began after
+//! that value's write completed, and itself completed before the read began.
 
 mod objects;
 
@@ -48,9 +51,10 @@ struct Arguments {
 fn arguments() -> Result<Arguments, String> {
     let mut given = std::env::args().skip(1);
     let mut parsed = Arguments {
-        shape: given
-            .next()
-            .ok_or("a shape is missing: unique, version, repeated, etcd, append, set, queue, counter, mutex, txn-append, txn-wr")?,
+        shape: given.next().ok_or(
+            "missing SHAPE; expected unique, version, repeated, etcd, append, set, queue, counter, mutex, \
+                 txn-append or txn-wr",
+        )?,
         ops: 1000,
         keys: 1,
         clients: 10,
@@ -63,7 +67,7 @@ fn arguments() -> Result<Arguments, String> {
     while let Some(flag) = given.next() {
         let mut number = || {
             let text = given.next().ok_or(format!("{flag} needs a number"))?;
-            text.parse::<u64>().map_err(|_| format!("{flag}: {text} is no number"))
+            text.parse::<u64>().map_err(|_| format!("{flag}: {text} is not a number"))
         };
         match flag.as_str() {
             "--ops" => parsed.ops = number()?,
@@ -91,7 +95,7 @@ enum Call {
     Cas,
 }
 
-/// One call on its way: invoked at `start`, takes effect at `point`, returns at `end`.
+/// An operation in flight, invoked at `start` and returning at `end`. It takes effect in between.
 struct Open {
     client: u64,
     key: usize,
@@ -105,7 +109,7 @@ struct Open {
     result: Option<(bool, u64, u64)>,
 }
 
-/// A write: its value, its version, and its interval.
+/// A write with its value, version and interval.
 #[derive(Clone, Copy, Default)]
 struct Written {
     value: u64,
@@ -118,9 +122,9 @@ struct Written {
 struct Key {
     value: u64,
     version: u64,
-    /// An early write of known outcome, for a lie about it later.
+    /// An early write with a known outcome, kept for injecting a stale read later.
     early: Option<Written>,
-    /// A write that began after that had ended.
+    /// A write that began after `early` completed.
     newer: Option<Written>,
 }
 
@@ -138,14 +142,14 @@ impl Key {
         }
     }
 
-    /// What a read that began then could not have shown.
+    /// Returns a write that a read beginning at `start` cannot legally return.
     fn stale(&self, start: u64) -> Option<Written> {
         let newer = self.newer.filter(|newer| newer.end < start)?;
         self.early.filter(|early| early.value != self.value && early.value != newer.value)
     }
 }
 
-/// What happens next, smallest time first: an invocation, an effect or a return of a slot.
+/// A scheduled event, earliest first: its time, its kind (0 invoke, 1 take effect, 2 return) and the client slot.
 type Next = std::cmp::Reverse<(u64, u8, usize)>;
 
 fn main() -> io::Result<()> {
@@ -164,8 +168,9 @@ fn main() -> io::Result<()> {
     out.flush()
 }
 
-/// Transactions of one to four micro-operations, half of them writes. Each takes effect at one moment; all clients are open
-/// at once, and a key gives way to a new one after a hundred writes. `--plant` makes one read of a list miss what was there.
+/// Generates transactions of one to four micro-operations, half of them writes. Each takes effect atomically, and all
+/// clients run concurrently. A key is replaced by a new one after 100 writes. `--plant` makes one list read omit
+/// existing elements.
 fn transactions(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     const WRITES_MAX: u64 = 100;
     let lists = arguments.shape == "txn-append";
@@ -255,9 +260,9 @@ fn registers(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
                 open[slot] = Some(call);
             }
             0 => {}
-            1 => run.take_effect(open[slot].as_mut().expect("open until it returns"), invoked),
+            1 => run.take_effect(open[slot].as_mut().expect("an operation stays open until it returns"), invoked),
             _ => {
-                let call = open[slot].take().expect("open until it returns");
+                let call = open[slot].take().expect("an operation stays open until it returns");
                 run.show_return(&call)?;
                 if call.unknown {
                     clients[slot] = run.next_client;
@@ -290,7 +295,7 @@ impl<W: Write> Run<'_, W> {
         let key = self.random.below(self.arguments.keys) as usize;
         let new = value(&mut self.random);
         let expected = match call {
-            // What the key holds now is often still there; values written once could not be guessed otherwise.
+            // Expect the key's current value, which often still holds. Unique values could not be guessed otherwise.
             Call::Cas if !repeated || self.random.below(2) == 0 => self.keys[key].value.max(u64::from(repeated)),
             _ => 1 + self.random.below(5),
         };
@@ -417,10 +422,10 @@ impl<W: Write> Run<'_, W> {
     }
 }
 
-/// A call on a text: key, which call, and the text it carries or returns.
+/// An in-flight operation on a text key: the key, the operation kind, and the text it writes or returns.
 type Waiting = (usize, u8, String);
 
-/// Texts with append in porcupine's form: clients get, put and append on a few keys.
+/// Generates a get/put/append history on a few text keys, in Porcupine's format.
 fn append(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     let mut random = Random(arguments.seed);
     let mut texts = vec![String::new(); arguments.keys as usize];
@@ -454,7 +459,7 @@ fn append(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
             }
             0 => {}
             1 => {
-                let (key, call, text) = waiting[slot].as_mut().expect("open until it returns");
+                let (key, call, text) = waiting[slot].as_mut().expect("an operation stays open until it returns");
                 match call {
                     0 => text.clone_from(&texts[*key]),
                     1 => texts[*key].clone_from(text),
@@ -462,7 +467,7 @@ fn append(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
                 }
             }
             _ => {
-                let (key, call, text) = waiting[slot].take().expect("open until it returns");
+                let (key, call, text) = waiting[slot].take().expect("an operation stays open until it returns");
                 let name = ["get", "put", "append"][usize::from(call)];
                 writeln!(out, "{{:process {slot}, :type :ok, :f :{name}, :key \"{key}\", :value {text:?}}}")?;
                 heap.push(std::cmp::Reverse((now + 1 + random.below(20), 0, slot)));

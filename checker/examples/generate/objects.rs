@@ -1,12 +1,12 @@
-//! One set, queue, counter or lock. Each round all clients call at once, and their calls take effect one after the other
-//! while all of them are open.
+//! Generators for a single set, queue, counter or lock. In each round all clients call concurrently, and their
+//! operations take effect in sequence while all are open.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
 
 use crate::{Arguments, Random};
 
-/// What is called, what the call carries, and what its answer adds.
+/// An operation's name, argument and result.
 type Call = (&'static str, Option<String>, Option<String>);
 
 struct Object {
@@ -17,7 +17,7 @@ struct Object {
 }
 
 impl Object {
-    /// What a client may call next, and how it ends if it takes effect.
+    /// Generates the next operation and its result, and applies it if `takes_effect` is set.
     fn call(&mut self, random: &mut Random, happens: bool) -> Call {
         self.fresh += 1;
         let takes = random.below(2) == 0;
@@ -43,15 +43,16 @@ impl Object {
     }
 }
 
-/// Draws a set whose elements are read at the end, a queue, or a counter. `--plant` loses the first element, or counts one
-/// too many.
+/// Generates a history of a set with a final read, a queue, or a counter. `--plant` drops the first element, or
+/// overcounts by one.
 pub(crate) fn objects(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     let mut random = Random(arguments.seed);
     let mut object = Object { shape: arguments.shape.clone(), held: VecDeque::new(), sum: 0, fresh: 0 };
     for at in 0..arguments.ops {
         let (round, client) = (at / arguments.clients, at % arguments.clients);
         let begin = round * 2 * arguments.clients + client;
-        // What a dequeue of unknown outcome took nobody knows, so those answer.
+        // The element taken by an unknown-outcome dequeue could not be recorded, so operations with a result always
+        // complete.
         let unknown = random.below(100) < arguments.unknown;
         let happens = !unknown || random.below(2) == 0;
         let (name, given, answer) = object.call(&mut random, happens);
@@ -60,8 +61,8 @@ pub(crate) fn objects(arguments: &Arguments, out: &mut impl Write) -> io::Result
             object.held.pop_front();
             object.sum += 1;
         }
-        let value = given.or(answer).expect("one of them");
-        // Whoever got no answer calls no more under that name.
+        let value = given.or(answer).expect("an operation has an argument or a result");
+        // A client whose operation timed out issues no more operations under that name.
         let client = if unknown { format!("u{at}") } else { format!("c{client}") };
         let (ret, end) =
             if unknown { ("null".to_string(), "info") } else { ((begin + arguments.clients).to_string(), "ok") };
@@ -83,13 +84,14 @@ pub(crate) fn objects(arguments: &Arguments, out: &mut impl Write) -> io::Result
     Ok(())
 }
 
-/// Draws a lock that each client waits for in turn. `--plant` gives it to one while another has it.
+/// Generates a history of a lock that clients acquire in turn. `--plant` grants it to one client while another holds
+/// it.
 pub(crate) fn lock(arguments: &Arguments, out: &mut impl Write) -> io::Result<()> {
     const HELD: u64 = 4;
     for at in 0..arguments.ops / 2 {
         let client = at % arguments.clients;
         let got = (at + 1) * HELD;
-        // It has waited since it last gave the lock back.
+        // The client has been waiting since it last released the lock.
         let asked =
             (at + 1).saturating_sub(arguments.clients) * HELD + if at < arguments.clients { 0 } else { HELD - 1 };
         let early = if arguments.plant && at == arguments.ops / 4 { HELD } else { 0 };

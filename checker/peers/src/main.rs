@@ -1,15 +1,16 @@
-//! Judges the same histories here and by a peer, in one run, and says what each answer cost.
+//! Compares this checker with a reference checker (porcupine-rs, the "peer") on the same histories, and reports the
+//! time each takes.
 //!
 //! ```text
 //! cargo run --release --manifest-path checker/peers/Cargo.toml -- verdicts
 //! cargo run --release --manifest-path checker/peers/Cargo.toml -- compare FILE...
 //! ```
-//! `verdicts` judges every history of porcupine's own tests, compares with the published verdicts and verifies every
-//! certificate; it fails if one differs. `compare` judges files of any form both here and by the peer and fails where
-//! the two answers contradict each other.
 //!
-//! The peer is given operations that are already in memory, in the form it wants; ours reads the file besides, which is
-//! counted apart.
+//! `verdicts` checks every history in Porcupine's test suite, compares the results with the published verdicts, and
+//! verifies every certificate. It fails on any difference. `compare` checks files of any format with both checkers and
+//! fails if the verdicts contradict each other.
+//!
+//! The peer receives operations that are already in memory, in its own format. Our parsing time is reported separately.
 
 mod model;
 mod published;
@@ -20,10 +21,10 @@ use std::time::{Duration, Instant};
 
 use quorate_checker::{Options, Recorded, Report, Verdict, check_history, minimize, read, verify_all};
 
-/// After this the peer is asked to give up.
+/// Timeout for the peer checker.
 const PEER_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// What our answer to one history took.
+/// Our checker's result and timings for one history.
 struct Ours {
     recorded: Recorded,
     options: Options,
@@ -48,22 +49,22 @@ fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// Judges one file both ways and tells whether the answers can both be right.
+/// Checks one file with both checkers. Returns whether the verdicts are compatible.
 fn compare(path: &Path) -> Result<bool, String> {
     let Ours { recorded, options, report, read, judged } = ours(path, false)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let ours = report.verdict;
     print!("{name:<14} {:>8} operations  {:<9}", recorded.history.len(), ours.name());
-    print!(" read {:>9.3} ms, judged {:>9.3} ms", milliseconds(read), milliseconds(judged));
+    print!(" read {:>9.3} ms, checked {:>9.3} ms", milliseconds(read), milliseconds(judged));
     let Some(parts) = model::parts(&recorded.history, &options) else {
-        println!("  peer: no such model");
+        println!("  peer: unsupported model");
         return Ok(true);
     };
     let begun = Instant::now();
     let peer = model::judge(&parts, PEER_TIME_MAX);
     let took = begun.elapsed();
     println!(
-        "  peer {:<9} {:>9.1} ms, {:.0}x of judging, {:.0}x of both",
+        "  peer {:<9} {:>9.1} ms, {:.0}x our check time, {:.0}x our read and check time",
         peer.name(),
         milliseconds(took),
         took.as_secs_f64() / judged.as_secs_f64(),
@@ -77,7 +78,7 @@ fn compare_all(paths: &[PathBuf]) -> Result<(), String> {
     for path in paths {
         wrong += usize::from(!compare(path)?);
     }
-    if wrong == 0 { Ok(()) } else { Err(format!("{wrong} files are judged differently")) }
+    if wrong == 0 { Ok(()) } else { Err(format!("the verdicts differ on {wrong} files")) }
 }
 
 fn verdicts() -> Result<(), String> {
@@ -90,7 +91,7 @@ fn verdicts() -> Result<(), String> {
         (all, ours_took, longest) = (all + 1, ours_took + took, longest.max(took));
         if report.verdict != published {
             wrong += 1;
-            println!("{file}: {} here, published is {}", report.verdict.name(), published.name());
+            println!("{file}: our verdict is {}, the published verdict is {}", report.verdict.name(), published.name());
         }
         report.keys.iter_mut().for_each(|key| minimize(&recorded.history, key, &options));
         match verify_all(&recorded.history, &report, &options) {
@@ -99,15 +100,15 @@ fn verdicts() -> Result<(), String> {
         }
     }
     println!(
-        "{all} histories with a published verdict, {wrong} judged differently, {verified} certificates of keys verified; \
-         read and judged in {:.1} ms, the longest {:.2} ms",
+        "{all} histories with a published verdict, {wrong} mismatches, {verified} key certificates verified; read \
+         and checked in {:.1} ms, longest {:.2} ms",
         milliseconds(ours_took),
         milliseconds(longest)
     );
     if wrong == 0 { Ok(()) } else { Err(format!("{wrong} verdicts differ")) }
 }
 
-/// Where the peer's package lies.
+/// Returns the directory of the peer's package.
 fn peer_files() -> Result<PathBuf, String> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let cargo = std::env::var_os("CARGO").unwrap_or("cargo".into());
@@ -117,10 +118,14 @@ fn peer_files() -> Result<PathBuf, String> {
         .map_err(|error| format!("cargo metadata: {error}"))?;
     let metadata: serde_json::Value =
         serde_json::from_slice(&output.stdout).map_err(|error| format!("cargo metadata: {error}"))?;
-    let packages = metadata["packages"].as_array().ok_or("cargo metadata names no packages")?;
-    let peer = packages.iter().find(|package| package["name"] == "porcupine-rs").ok_or("the peer is not there")?;
-    let manifest = peer["manifest_path"].as_str().ok_or("the peer has no place")?;
-    Ok(Path::new(manifest).parent().ok_or("the peer has no place")?.to_path_buf())
+    let packages = metadata["packages"].as_array().ok_or("cargo metadata lists no packages")?;
+    let peer = packages
+        .iter()
+        .find(|package| package["name"] == "porcupine-rs")
+        .ok_or("cargo metadata does not list porcupine-rs")?;
+    let manifest =
+        peer["manifest_path"].as_str().ok_or("cargo metadata has no valid manifest path for porcupine-rs")?;
+    Ok(Path::new(manifest).parent().ok_or("cargo metadata has no valid manifest path for porcupine-rs")?.to_path_buf())
 }
 
 fn main() -> ExitCode {
@@ -131,7 +136,7 @@ fn main() -> ExitCode {
         Some("verdicts") if paths.is_empty() => verdicts(),
         Some("compare") if !paths.is_empty() => compare_all(&paths),
         _ => {
-            eprintln!("peers: say `verdicts`, or `compare` and which files");
+            eprintln!("usage: peers verdicts | peers compare FILE...");
             return ExitCode::from(2);
         }
     };

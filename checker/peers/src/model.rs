@@ -1,19 +1,19 @@
-//! A key as the peer wants it: one text or number, read, written, swapped, appended to.
+//! A key as a Porcupine model: one text or number with read, write, compare-and-set and append.
 
 use std::time::Duration;
 
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 use quorate_checker::{FailedCas, History, Kind, Options, Outcome, Value, Verdict};
 
-/// What one call did, or would have done.
+/// An operation's effect, or its intended effect if the outcome is unknown.
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// Begins a part: the value that a key holds at first.
+    /// Sets the key's initial value. It precedes all other operations.
     Init(Value),
     Read(Value),
     Write(Value),
     Append(Value),
-    /// From, to, and whether it swapped; `None` where nobody knows.
+    /// The expected value, the new value, and whether the swap succeeded (`None` if unknown).
     Swap(Value, Value, Option<bool>),
 }
 
@@ -50,7 +50,7 @@ impl Model for Register {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Text(Value);
 
-/// The operations of each key; `None` where some call is none of these.
+/// Converts the operations of each key. Returns `None` if any operation is unsupported.
 pub fn parts(history: &History, options: &Options) -> Option<Vec<Vec<Operation<Register>>>> {
     let by_key = history.by_key();
     let mut parts = Vec::with_capacity(by_key.keys());
@@ -84,7 +84,7 @@ pub fn parts(history: &History, options: &Options) -> Option<Vec<Vec<Operation<R
     Some(parts)
 }
 
-/// The peer's answer: one key after the other, as each is small, and the first violation ends it.
+/// Returns the peer's verdict. Keys are small, so they are checked sequentially, stopping at the first violation.
 pub fn judge(parts: &[Vec<Operation<Register>>], time_max: Duration) -> Verdict {
     let mut worst = Verdict::Ok;
     for part in parts {

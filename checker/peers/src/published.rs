@@ -1,14 +1,14 @@
-//! What the authors of the histories say of them.
+//! The published verdicts for Porcupine's test histories.
 
 use quorate_checker::Verdict;
 
-/// Logs of an etcd register, `jepsen/etcd_000.log` to `etcd_102.log`, first judged by Knossos and by Horn's checker; the
-/// cluster of number 95 did not start.
+/// Number of etcd register logs, `jepsen/etcd_000.log` to `etcd_102.log`, originally checked by Knossos and by Horn's
+/// checker. Log 95 is empty because its cluster did not start.
 const ETCD_LOGS: u32 = 103;
 const ETCD_EMPTY: u32 = 95;
 const ETCD_OK: [u32; 23] = [2, 5, 7, 18, 25, 31, 38, 45, 48, 49, 51, 53, 56, 67, 75, 76, 80, 87, 92, 98, 100, 101, 102];
 
-/// Texts with append, by porcupine's author.
+/// Text append histories by Porcupine's author.
 const APPEND: [(&str, Verdict); 6] = [
     ("c01-ok", Verdict::Ok),
     ("c01-bad", Verdict::Violation),
@@ -18,7 +18,7 @@ const APPEND: [(&str, Verdict); 6] = [
     ("c50-bad", Verdict::Violation),
 ];
 
-/// Files of the peer's `test_data`, each with its published verdict.
+/// Returns the files in the peer's `test_data`, each with its published verdict.
 pub fn verdicts() -> impl Iterator<Item = (String, Verdict)> {
     let etcd = (0..ETCD_LOGS).filter(|log| *log != ETCD_EMPTY).map(|log| {
         let verdict = if ETCD_OK.contains(&log) { Verdict::Ok } else { Verdict::Violation };

@@ -1,14 +1,16 @@
-//! An unordered queue as the verifiers see it. What a call of unknown outcome took is chosen as late as it can be: each
-//! such call remembers how many elements had come, and in the end each must find one of its own among those.
+//! The verifiers' model of an unordered queue.
+//!
+//! The element taken by a dequeue with an unknown outcome is chosen lazily. Each such dequeue records how many elements
+//! had been enqueued before it, and each must be matched with a distinct element among those.
 
 use crate::Value;
 
-/// What came, when it was taken, and what may have been taken unseen.
+/// The state of an unordered queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Bag<'a> {
-    /// Every element that came, or nothing where an answer took it.
+    /// Every enqueued element in order, or `None` once a dequeue has returned it.
     came: Vec<Option<&'a Value>>,
-    /// For each call that took one unseen, how many had come before it; ascending.
+    /// For each dequeue of an unknown element, the number of elements enqueued before it, in ascending order.
     unseen: Vec<usize>,
 }
 
@@ -29,7 +31,7 @@ impl<'a> Bag<'a> {
         self.came.push(Some(value));
     }
 
-    /// Took one of those that are there, or found nothing.
+    /// Dequeues an unknown element, or nothing if none is available.
     pub(super) fn take_any(&mut self) {
         self.unseen.push(self.came.len());
         if !self.is_possible() {
@@ -37,7 +39,8 @@ impl<'a> Bag<'a> {
         }
     }
 
-    /// Took the last of its kind: earlier ones are left for the calls that could only take those.
+    /// Dequeues the most recent occurrence of `value`, leaving earlier ones for the unknown dequeues that could take
+    /// only those. Returns whether that is possible.
     pub(super) fn take(&mut self, value: &Value) -> bool {
         match self.came.iter().rposition(|one| *one == Some(value)) {
             Some(at) => {
@@ -52,7 +55,7 @@ impl<'a> Bag<'a> {
         self.came.iter().flatten().count() == self.unseen.len()
     }
 
-    /// Does every call that took one unseen find one that had come before it?
+    /// Returns whether every unknown dequeue can be matched with a distinct element enqueued before it.
     fn is_possible(&self) -> bool {
         let mut there = 0;
         let mut at = 0;

@@ -1,14 +1,16 @@
-//! Which calls a counterexample may leave out.
+//! Closure of a counterexample: the operations that it must include.
 //!
-//! That some operations have no order says something about their key only if each of their answers must come from one
-//! of them: then any order of the whole key, cut down to them, would be an order of theirs. So every call that an answer
-//! may have seen belongs to the counterexample. A write cannot have been seen by an answer that was over before the
-//! write began, nor where a second write stands surely between: it began after the first had ended, and was over before
-//! the answer was asked for. That second write must itself be part of the counterexample, and so must one write of each
-//! value that was seen, so that the story is whole.
+//! A set of operations without a valid order is a counterexample for its key only if each of their results must come
+//! from an operation in the set. Any valid order of the whole key, restricted to the set, would then be a valid order
+//! of the set. So the counterexample must include every operation that one of its results may have observed.
 //!
-//! Where calls add up (texts, sets, counters, queues) every change is seen by every later answer, unless a write of the
-//! whole text stands between.
+//! A result cannot have observed a write that began after the result returned, nor a write that was definitely
+//! overwritten: a second write began after the first ended, and ended before the observer was invoked. That second
+//! write must itself be in the counterexample. So must one write of each observed value, to make the explanation
+//! complete.
+//!
+//! For cumulative models (texts, sets, counters, queues) every change is visible to every later result, unless a write
+//! of the whole text lies between them.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,18 +20,18 @@ use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::model::ModelKind;
 use crate::model::rules::{Role, interval, role};
 
-/// When the calls of a counterexample may have been seen, and by what.
+/// Time bounds on the operations that the results of a counterexample may have observed.
 struct Times {
-    /// Writes that surely happened and hide what was before: when each was over, and the latest start among it and those
-    /// that were over earlier.
+    /// The writes that overwrite earlier values, sorted by end time. Each entry holds the write's end, and the latest
+    /// start among it and the writes that ended before it.
     hiding: Vec<(Time, Time)>,
-    /// When the last answer was there that surely came. What takes effect later explains nothing.
+    /// The latest return of a definite result. An operation that starts later explains nothing.
     last: Time,
 }
 
 impl Times {
     fn of(key: &Key<'_>, conflict: &[OperationId]) -> Self {
-        // One of unknown outcome has no end, so it never stands surely between.
+        // A write with an unknown outcome has no end, so it never definitely overwrites another.
         let hides = |id: &&OperationId| matches!(role(key.history, **id, key.rules), Role::Write(_) | Role::Swap(..));
         let times = |id: &OperationId| interval(key.history, *id);
         let mut hiding: Vec<_> = conflict.iter().filter(hides).map(times).map(|(start, end)| (end, start)).collect();
@@ -44,15 +46,16 @@ impl Times {
         Times { hiding, last }
     }
 
-    /// What ended before this time is surely hidden from a call that began then.
+    /// Returns the time such that any write that ended before it is definitely overwritten for an operation invoked at
+    /// `start`.
     fn since(&self, start: Time) -> Time {
         let over = self.hiding.partition_point(|(end, _)| *end < start);
         over.checked_sub(1).map_or(Time::MIN, |last| self.hiding[last].1)
     }
 }
 
-/// Answers that may have come from the same calls: when each was over, and since when calls may have been seen by it or
-/// one that was over later.
+/// Results that may have observed the same operations, sorted by end time. Each entry holds the result's end, and the
+/// earliest time that is visible to it or to a result that ended later.
 #[derive(Default)]
 struct Answers(Vec<(Time, Time)>);
 
@@ -71,7 +74,7 @@ impl Answers {
         }
     }
 
-    /// May one of them have seen this call?
+    /// Returns whether one of the results may have observed operation `id`.
     fn may_have_seen(&self, key: &Key<'_>, id: OperationId) -> bool {
         let (start, end) = interval(key.history, id);
         let asked = self.0.partition_point(|(over, _)| *over < start);
@@ -80,8 +83,8 @@ impl Answers {
 }
 
 impl Key<'_> {
-    /// The same conflict with what is missing from it: a value that was seen before any write of it began is told with
-    /// such a write.
+    /// Returns `conflict` with all missing operations added. For example, if a value was observed before any write of
+    /// it began, one such write is added.
     pub(crate) fn closed(&self, conflict: Vec<OperationId>) -> Vec<OperationId> {
         let (mut added, mut all) = (Vec::new(), conflict.clone());
         while let Some(missing) = self.missing_from(&all) {
@@ -91,7 +94,7 @@ impl Key<'_> {
         [added, conflict].concat()
     }
 
-    /// A call outside the conflict that could explain one of its answers.
+    /// Returns an operation outside `conflict` that could explain one of its results.
     pub(crate) fn missing_from(&self, conflict: &[OperationId]) -> Option<OperationId> {
         let inside: HashSet<OperationId> = conflict.iter().copied().collect();
         let of_elements = |id: &OperationId| self.about.is_empty() || self.touches(*id, &inside);
@@ -139,13 +142,13 @@ impl Key<'_> {
         })
     }
 
-    /// May this call change an element that the counterexample is about?
+    /// Returns whether the operation may change an element that the counterexample is restricted to.
     fn touches(&self, id: OperationId, inside: &HashSet<OperationId>) -> bool {
         let operation = self.history.operation(id);
         if operation.kind != Kind::Dequeue || operation.outcome != Outcome::Unknown {
             return self.about.contains(&operation.value);
         }
-        // Nobody knows what it took: nothing of these, if for each of them it is known who did.
+        // The dequeued element is unknown. It cannot be a relevant element if each of those has a known dequeue.
         let of_these = |id: &&OperationId| self.about.contains(&self.history.operation(**id).value);
         let count = |kind: Kind, ids: &mut dyn Iterator<Item = &OperationId>| {
             ids.filter(of_these).filter(|id| self.history.operation(**id).kind == kind).count()
@@ -157,7 +160,7 @@ impl Key<'_> {
     fn could_observe(&self, observer: OperationId, writer: OperationId, value: &Value, times: &Times) -> bool {
         let same = match role(self.history, observer, self.rules) {
             Role::Observe(seen) => seen == value,
-            // It says which value it did not see, and has no version to say more.
+            // The observer only reports a value that it did not see, so it may have observed any visible write.
             _ => {
                 let mut answer = Answers::default();
                 answer.push(self, observer, times);
@@ -167,12 +170,12 @@ impl Key<'_> {
         same && self.may_see(observer, writer)
     }
 
-    /// Did this call surely tell something of what was there?
+    /// Returns whether the operation definitely took effect and observed the state.
     fn answers(&self, id: OperationId) -> bool {
         self.is_required(id) && self.history.operation(id).kind.observes()
     }
 
-    /// May this call, where calls add up, have changed what is there?
+    /// Returns whether the operation may have changed the state of a cumulative model.
     fn changes(&self, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         let found_nothing = operation.kind == Kind::Dequeue && operation.end() != NEVER && operation.value.is_absent();

@@ -1,30 +1,31 @@
-//! What a counter can show: limits that one read, or two, must keep.
+//! Verifies counter counterexamples: bounds that a read, or the difference between two reads, must satisfy.
 //!
-//! A counterexample of a counter names reads only, since every add of the key plays its part: the limits are counted here
-//! again, over the whole key.
+//! A counter counterexample lists only reads, because every add on the key contributes. The bounds are recomputed here
+//! over the whole key.
 
 use super::Key;
 use crate::Value;
 use crate::history::{History, Kind, NEVER, OperationId, Outcome};
 use crate::model::rules::interval;
 
-/// Beyond this no sum is judged: as many as there can be do not leave 128 bits.
+/// Largest supported magnitude of a number. With this limit, the sum over any history fits in 128 bits.
 pub(crate) const NUMBER_MAX: u128 = 1 << 90;
 
-/// The limits of what a read can show beyond what was there before.
+/// Bounds on the difference between a read's value and a baseline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// What was there: at first, or in the earlier read.
+    /// The baseline: the initial value, or the value of the earlier read.
     pub(crate) before: i128,
     pub(crate) shown: i128,
     pub(crate) least: i128,
     pub(crate) most: i128,
-    /// Divides every amount.
+    /// The greatest common divisor of all amounts.
     pub(crate) divisor: u128,
 }
 
 impl Limits {
-    /// Counts them for a read; since an earlier read, if that was over before this one began.
+    /// Computes the bounds for `read`, relative to the read `earlier` if given. Returns `None` if `earlier` did not end
+    /// before `read` began, or if a value is not a supported number.
     pub(crate) fn of(
         history: &History,
         ids: &[OperationId],
@@ -56,7 +57,7 @@ impl Limits {
         Some(limits)
     }
 
-    /// Does the read keep them?
+    /// Returns whether the read satisfies the bounds.
     pub(crate) fn hold(&self) -> bool {
         let added = self.shown - self.before;
         let divides = if self.divisor == 0 { added == 0 } else { added.unsigned_abs().is_multiple_of(self.divisor) };
@@ -77,7 +78,7 @@ pub(crate) fn gcd(mut a: u128, mut b: u128) -> u128 {
 }
 
 impl Key<'_> {
-    /// Does one read, or a second after a first, break the limits of a counter?
+    /// Returns whether one read, or the second of two reads, violates the counter's bounds.
     pub(super) fn breaks_limits(&self, reads: &[OperationId]) -> bool {
         let (earlier, read) = match reads {
             [read] => (None, *read),

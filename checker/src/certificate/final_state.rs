@@ -1,4 +1,4 @@
-//! What nobody can have produced, and what the last answers of a run lack.
+//! Verifies counterexamples to eventual consistency: thin-air reads, and final reads with the wrong contents.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -10,11 +10,11 @@ use crate::model::ModelKind;
 use crate::model::rules::{Role, role};
 use crate::report::Anomaly;
 
-/// As many sums are told apart at most.
+/// Maximum number of distinct counter sums that are enumerated.
 const SUMS_MAX: usize = 1 << 18;
 
 impl Record<'_> {
-    /// Does one of these answers show what no call can have produced?
+    /// Returns whether one of `calls` returned a value that no operation can have produced.
     pub(crate) fn shows_thin_air(&self, calls: &[OperationId]) -> bool {
         calls.iter().any(|id| {
             let key = &self.keys[self.history.operation(*id).key.0 as usize];
@@ -28,7 +28,7 @@ impl Record<'_> {
         })
     }
 
-    /// Does the end of the run lack something, or show what was taken away?
+    /// Returns whether `calls` show a final state that is missing an update or contains a removed element.
     pub(crate) fn ends_wrong(&self, calls: &[OperationId]) -> bool {
         let of_key =
             |key: &Key<'_>| calls.iter().copied().filter(|id| key.ids.binary_search(id).is_ok()).collect::<Vec<_>>();
@@ -53,7 +53,8 @@ impl<'a> Key<'a> {
         self.ids.iter().map(move |id| history.operation(*id))
     }
 
-    /// A swap wrote only if what it expected can have been there.
+    /// Returns whether operation `id` observed a value that was never written. A swap counts as a write only if its
+    /// expected value can have been present.
     fn shows_what_nobody_wrote(&self, id: OperationId) -> bool {
         let mut there: HashSet<&Value> = HashSet::from([&self.rules.init]);
         loop {
@@ -76,7 +77,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Does a read of a set that nothing is removed from lack what was there at first?
+    /// Returns whether a read of a set without removals is missing an initial element.
     fn lost_what_was_there(&self, id: OperationId) -> bool {
         let read = self.history.operation(id);
         let is_read = read.kind == Kind::Read && read.outcome == Outcome::Ok && read.value != Value::Any;
@@ -87,7 +88,8 @@ impl<'a> Key<'a> {
             && !at_first.iter().all(|item| shown.contains(item))
     }
 
-    /// Is what was read no sum of some amounts? In a last read all must be among them that were surely added before.
+    /// Returns whether the value read is not the sum of any subset of the added amounts. For a final read, the subset
+    /// must include every add that was acknowledged before the read began.
     fn is_no_sum(&self, id: OperationId, is_last: bool) -> bool {
         let read = self.history.operation(id);
         let shown = if read.value.is_absent() { Some(0) } else { read.value.as_integer() };
@@ -112,7 +114,8 @@ impl<'a> Key<'a> {
         !sums.contains(&shown)
     }
 
-    /// Is this one of the reads that tell the end: marked so, or where none is the last of its client, after all writes?
+    /// Returns whether this is a final read. It must be marked as final or, if no read is marked, be its client's last
+    /// read and start after all acknowledged writes.
     fn is_final(&self, id: OperationId) -> bool {
         let read = self.history.operation(id);
         let is_read =
@@ -128,7 +131,8 @@ impl<'a> Key<'a> {
             && !self.calls().filter(is_read).any(is_later)
     }
 
-    /// Does a last read lack what was surely put there and not taken away after, or show what was surely taken away?
+    /// Returns whether a final read is missing an element that was definitely added last, or contains one that was
+    /// definitely removed last.
     fn ends_with_wrong_elements(&self, id: OperationId) -> bool {
         let read = self.history.operation(id);
         let shown = read.value.items().unwrap_or_default();

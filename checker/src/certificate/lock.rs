@@ -1,8 +1,8 @@
-//! Which calls a counterexample of a lock may leave out: whole sections.
+//! Closure of a lock counterexample: only whole critical sections may be omitted.
 //!
-//! A lock without some of its sections, each an acquire and the release of the same client that follows it, is a lock.
-//! Where a client calls one after the other, its calls are paired in their order; of other clients all calls matter, or
-//! none.
+//! A critical section is an acquire and the same client's next release. Removing whole sections from a valid lock
+//! history leaves a valid one. The operations of a sequential client are paired in order. For any other client, either
+//! all operations are included or none.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,7 +11,7 @@ use crate::history::{Kind, OperationId, Outcome};
 use crate::model::rules::interval;
 
 impl Key<'_> {
-    /// The calls outside that may not be left out.
+    /// Returns the operations that a counterexample containing `inside` must not omit.
     pub(super) fn partners(&self, inside: &HashSet<OperationId>) -> HashSet<OperationId> {
         let mut of_client: BTreeMap<u32, Vec<OperationId>> = BTreeMap::new();
         for id in self.ids.iter().filter(|id| !self.is_nothing(**id)) {
@@ -23,13 +23,14 @@ impl Key<'_> {
             let overlaps =
                 |pair: &[OperationId]| interval(self.history, pair[1]).0 <= interval(self.history, pair[0]).1;
             let kind = |id: OperationId| self.history.operation(id).kind;
-            // An acquire that may not have happened is followed by nothing, or its pair is unclear.
+            // The pairing is ambiguous if operations overlap, or if anything follows an acquire with an unknown
+            // outcome.
             let unclear = |pair: &[OperationId]| {
                 overlaps(pair)
                     || kind(pair[0]) == Kind::Acquire && self.history.operation(pair[0]).outcome == Outcome::Unknown
             };
             if calls.windows(2).any(unclear) {
-                // Without any of its calls a client has no part in the lock.
+                // A client with no operation in the counterexample can be omitted entirely.
                 let takes_part = calls.iter().any(|id| inside.contains(id));
                 needed.extend(calls.iter().copied().filter(|_| takes_part));
                 continue;

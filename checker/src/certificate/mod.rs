@@ -1,12 +1,13 @@
-//! Certificates: what a judge hands over so that nobody has to trust it.
+//! Certificate verification: confirms a verdict without trusting the algorithm that produced it.
 //!
-//! An `ok` carries a witness, one order of the operations that explains every answer; a `violation` carries the few
-//! operations that cannot be ordered. The verifiers here know no judge: they replay the order on a plain register, or
-//! take the few operations and try every order. They are short on purpose.
+//! An `ok` verdict carries a witness, an order of the operations that explains every result. A `violation` carries a
+//! counterexample, a small set of operations that cannot be ordered. The verifiers are independent of the checking
+//! algorithms and deliberately short: they replay the witness on a sequential model, or try every order of the
+//! counterexample.
 //!
-//! A witness is valid if it contains every operation that constrains the key exactly once (those of unknown outcome
-//! may be missing), no operation stands behind one that started after its end, and each answer is what a register
-//! would have said. Linear in the length of the key.
+//! A witness is valid if it contains every operation that constrains the key exactly once (operations with an unknown
+//! outcome may be omitted), no operation comes after one that started after it ended, and every result matches the
+//! sequential model. Verifying a witness is linear in the number of operations on the key.
 
 mod bag;
 mod closure;
@@ -33,36 +34,36 @@ use crate::model::rules::{Identity, Role, Rules, interval, role};
 use crate::report::Anomaly;
 pub(crate) use counter::{Limits, NUMBER_MAX, gcd};
 
-/// Why a certificate is refused.
+/// The reason a certificate is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The order names an operation that is not of this key, or names one twice.
-    #[error("operation {0} does not belong into the order, or stands in it twice")]
+    /// The order contains an operation of another key, or contains an operation twice.
+    #[error("operation {0} does not belong to this key, or appears twice in the order")]
     Foreign(OperationId),
-    /// The order leaves out an operation that took effect.
+    /// The order omits an operation that took effect.
     #[error("operation {0} took effect but is missing from the order")]
     Missing(OperationId),
-    /// The order puts an operation behind one that started after its end.
-    #[error("operation {0} ended before one that stands earlier in the order started")]
+    /// The order violates real time: it puts an operation after one that started after it ended.
+    #[error("operation {0} is ordered after an operation that started after it ended")]
     AgainstTime(OperationId),
-    /// The register would have answered otherwise.
-    #[error("operation {0} could not have been answered so at its place in the order")]
+    /// The sequential model returns a different result at that position.
+    #[error("the result of operation {0} is impossible at its position in the order")]
     Illegal(OperationId),
-    /// The operations of a counterexample can be ordered after all.
+    /// The operations of a counterexample have a valid order.
     #[error("the operations of the counterexample can be ordered")]
     Orderable,
-    /// A counterexample leaves out a write of a value that its operations observed.
-    #[error("operation {0} wrote a value that the counterexample observes, but is not part of it")]
+    /// A counterexample omits a write of a value that its operations observed.
+    #[error("operation {0} wrote a value that the counterexample observes, but is not part of the counterexample")]
     WriterMissing(OperationId),
-    /// The record does not say of the operations of a counterexample what is claimed of them.
-    #[error("the record does not show '{0}'")]
+    /// The operations of a counterexample do not exhibit the claimed anomaly in the recorded history.
+    #[error("the recorded history does not show the anomaly '{0}'")]
     NotRecorded(&'static str),
     /// A counterexample is too large to try every order.
-    #[error("a counterexample of {0} operations is too large to verify by trying")]
+    #[error("a counterexample of {0} operations is too large to verify exhaustively")]
     TooLarge(usize),
 }
 
-/// One key as the verifiers see it: plain replay, nothing else.
+/// The verifier for one key. It replays operations on the key's sequential model.
 pub(crate) struct Key<'a> {
     history: &'a History,
     ids: &'a [OperationId],
@@ -70,28 +71,28 @@ pub(crate) struct Key<'a> {
     model: ModelKind,
     writer_of: HashMap<&'a Value, OperationId>,
     identity: Identity,
-    /// The elements that a counterexample is about; all, if none is named.
+    /// The elements that a counterexample is restricted to. Empty means all elements.
     about: HashSet<&'a Value>,
 }
 
-/// What the object holds.
+/// The state of the sequential model.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum State<'a> {
-    /// A value, and who wrote it.
+    /// The current value and the operation that wrote it.
     Register(&'a Value, OperationId),
-    /// Those that somebody wrote.
+    /// The values of the registers that have been written.
     Registers(BTreeMap<&'a Value, &'a Value>),
     Text(Option<Vec<u8>>),
     Set(BTreeSet<&'a Value>),
     Sum(i128),
     Queue(VecDeque<&'a Value>),
     Bag(Bag<'a>),
-    /// Who holds it, and the last token.
+    /// The lock holder and the last fencing token.
     Lock(Option<ClientId>, Option<i128>),
 }
 
 impl State<'_> {
-    /// What lies behind its pointers.
+    /// Returns the approximate heap size of the state in bytes.
     fn bytes(&self) -> usize {
         match self {
             State::Register(..) | State::Text(None) | State::Sum(_) | State::Lock(..) => 0,
@@ -125,8 +126,9 @@ impl<'a> Key<'a> {
         Key { history, ids, rules, model, writer_of, identity, about: HashSet::new() }
     }
 
-    /// The same key with the eye on some elements alone. A set is an object for each of its elements, and a queue without
-    /// some of them is a queue: whoever has an order has one of every part too.
+    /// Restricts the verifier to `elements`. This is sound because a set behaves as one independent object per element,
+    /// and a queue with some elements removed is still a queue: a valid order of the whole gives a valid order of every
+    /// projection.
     pub(crate) fn about(mut self, elements: &'a [Value]) -> Self {
         let by_element =
             !matches!(self.model, ModelKind::Auto | ModelKind::Register | ModelKind::Kv | ModelKind::Counter);
@@ -157,7 +159,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Applies an operation; false if the object would not have answered so.
+    /// Applies an operation to `state`. Returns `false` if the model could not have produced its result.
     fn apply(&self, state: &mut State<'a>, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         let value = &operation.value;
@@ -239,7 +241,8 @@ impl<'a> Key<'a> {
         true
     }
 
-    /// Does a read show what a set holds, as far as it matters? An element may be listed twice.
+    /// Returns whether a read of `items` matches the set `held` on the relevant elements. A read may list an element
+    /// twice.
     fn is_shown(&self, held: &BTreeSet<&Value>, items: &[Value]) -> bool {
         let shown: HashSet<&Value> = items.iter().filter(|item| self.concerns(item)).collect();
         shown.len() == held.len() && held.iter().all(|item| shown.contains(item))
@@ -257,7 +260,7 @@ impl<'a> Key<'a> {
         true
     }
 
-    /// Step by step: a transaction sees what it wrote itself.
+    /// Applies the micro-operations of a transaction in order, so that it reads its own writes.
     fn apply_steps(&self, held: &mut BTreeMap<&'a Value, &'a Value>, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         operation.value.items().unwrap_or_default().iter().all(|step| match micro(step) {
@@ -273,7 +276,7 @@ impl<'a> Key<'a> {
         })
     }
 
-    /// Does the operation constrain nothing under this model?
+    /// Returns whether the operation imposes no constraint under this model.
     fn is_nothing(&self, id: OperationId) -> bool {
         let operation = self.history.operation(id);
         if matches!(operation.kind, Kind::Read | Kind::Write | Kind::Cas) {
@@ -282,8 +285,8 @@ impl<'a> Key<'a> {
         operation.outcome == Outcome::Fail || matches!(self.model, ModelKind::Auto | ModelKind::Register)
     }
 
-    /// An answer that carries a version came from the write that carries the same, or, where none does, from one that
-    /// carries none.
+    /// Returns whether operation `id` may have observed `writer`. A result that carries a version must come from the
+    /// write with that version or, if no write has it, from a write without a version.
     fn may_see(&self, id: OperationId, writer: OperationId) -> bool {
         let Some(version) = self.history.operation(id).version() else { return true };
         match self.writer_of.get(version) {
@@ -322,8 +325,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Verifies that some operations, on their own, already have no order, and that this says something about the
-    /// whole key: every call that they could have observed is among them.
+    /// Verifies a counterexample: its operations have no valid order on their own, and they include every operation
+    /// that they could have observed, so the conflict holds for the whole key.
     pub(crate) fn verify_conflict(&self, anomaly: Anomaly, conflict: &[OperationId]) -> Result<(), Refusal> {
         if let Some(is_recorded) = self.is_recorded(anomaly, conflict) {
             self.are_own(conflict)?;
@@ -350,8 +353,9 @@ impl<'a> Key<'a> {
             return Err(Refusal::TooLarge(conflict.len()));
         }
         self.are_own(conflict)?;
-        // A failed call may be there for the story alone, and then the rest already has no order. It would only ask for
-        // more writes: one that tells what was *not* could be explained by any of them.
+        // A failed operation may be included only as context, in which case the others already have no order. Try
+        // without it first, because it would require more writes: a result that says what the value was *not* could be
+        // explained by any write.
         let failed = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Fail;
         let (story, rest): (Vec<_>, Vec<_>) = conflict.iter().copied().partition(failed);
         match self.verify_closed(&rest) {
@@ -360,7 +364,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Does each operation belong to the key, and stand there once?
+    /// Checks that each operation belongs to the key and appears only once.
     fn are_own(&self, conflict: &[OperationId]) -> Result<(), Refusal> {
         let mut seen = HashSet::new();
         match conflict.iter().find(|id| self.ids.binary_search(id).is_err() || !seen.insert(**id)) {
@@ -380,7 +384,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Tries every order of at most [`TRIED_MAX`] operations, remembering the dead ends; `None` if they are too many.
+    /// Tries every order of at most [`TRIED_MAX`] operations, memoizing dead ends. Returns `None` if the memo exceeds
+    /// its limits.
     fn is_orderable(&self, ids: &[OperationId]) -> Option<bool> {
         let all = ids.iter().enumerate();
         let required: u64 = all.clone().filter(|(_, id)| self.is_required(**id)).map(|(at, _)| 1 << at).sum();
@@ -398,7 +403,10 @@ impl<'a> Key<'a> {
                 continue;
             }
             let open = all.clone().filter(|(at, _)| required & !done & 1 << at != 0);
-            let deadline = open.map(|(_, id)| interval(self.history, *id).1).min().expect("one is still open");
+            let deadline = open
+                .map(|(_, id)| interval(self.history, *id).1)
+                .min()
+                .expect("a required operation is still unordered");
             let before = stack.len();
             for (at, id) in all.clone().filter(is_left) {
                 let mut next = state.clone();
@@ -406,7 +414,8 @@ impl<'a> Key<'a> {
                     continue;
                 }
                 held += next.bytes();
-                // What only looks may as well look now: whatever order there is, it has a place here too.
+                // An operation that does not change the state can be ordered as soon as it is legal: if any valid order
+                // exists, one exists with it here.
                 let operation = self.history.operation(*id);
                 let only_looks = operation.kind == Kind::Read || operation.outcome == Outcome::Fail;
                 if only_looks {
@@ -421,7 +430,8 @@ impl<'a> Key<'a> {
         Some(false)
     }
 
-    /// Is there a text that only grows from here, and an answer still to come that does not begin with it?
+    /// Returns whether the search can be pruned: the text can only grow by appends from here, and a remaining read does
+    /// not start with it.
     fn is_lost<'i>(&self, state: &State<'_>, mut left: impl Iterator<Item = (usize, &'i OperationId)> + Clone) -> bool {
         let State::Text(Some(held)) = state else { return false };
         let hides = |id: OperationId| matches!(role(self.history, id, self.rules), Role::Write(_) | Role::Swap(..));
@@ -433,12 +443,12 @@ impl<'a> Key<'a> {
     }
 }
 
-/// What a drain listed.
+/// Returns the elements that a drain listed.
 fn drained(value: &Value) -> Option<&[Value]> {
     if value.is_absent() { Some(&[]) } else { value.items() }
 }
 
-/// A value as a text that can be appended to; `None` if absent.
+/// Returns a value as bytes that can be appended to, or `None` if it is absent.
 fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Absent => None,
@@ -446,9 +456,9 @@ fn text(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// The most operations a counterexample may have to be verified by trying every order.
+/// Maximum number of operations in a counterexample that is verified exhaustively.
 const TRIED_MAX: usize = 64;
-/// The most dead ends that are remembered while trying.
+/// Maximum number of dead ends memoized by the exhaustive search.
 const DEAD_ENDS_MAX: usize = 200_000;
-/// The most that all states which were tried may take beside their entries, so that large texts do not fill the memory.
+/// Maximum total heap size of the states tried, so that large texts cannot exhaust memory.
 const HELD_BYTES_MAX: usize = 64 << 20;

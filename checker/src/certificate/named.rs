@@ -1,4 +1,5 @@
-//! Counterexamples of the verdicts that have a name: what is claimed of a few calls is looked up in the record again.
+//! Verifies the counterexamples of workload-specific anomalies by checking the claim directly against the recorded
+//! history.
 
 use super::Key;
 use crate::Value;
@@ -9,7 +10,8 @@ use crate::model::rules::interval;
 use crate::report::Anomaly;
 
 impl Key<'_> {
-    /// Is this what the record says? `None` for an anomaly that is none of theirs.
+    /// Returns whether `calls` exhibit `anomaly` in the history, or `None` if the anomaly is not one that is verified
+    /// this way.
     pub(super) fn is_recorded(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
         let about: Vec<&Value> = self.about.iter().copied().collect();
         let element = || about.first().copied();
@@ -53,7 +55,7 @@ impl Key<'_> {
         told(operation.kind, &operation.value, operation.version()).unwrap_or_default()
     }
 
-    /// What is claimed of a log.
+    /// Returns whether `calls` exhibit an anomaly of the Kafka workload, or `None` for any other anomaly.
     fn is_in_log(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
         let first = *calls.first()?;
         let last = *calls.last()?;
@@ -97,7 +99,7 @@ impl Key<'_> {
             Anomaly::OutOfOrder => {
                 let second = *calls.get(1)?;
                 let follows = interval(self.history, first).1 < interval(self.history, second).0;
-                // Where a message stands may be told by who polled it.
+                // A message's offset may be known only from a poll that returned it.
                 let placed = |id: OperationId| {
                     let own = self.messages(id);
                     let is_own =
@@ -129,7 +131,7 @@ impl Key<'_> {
         is_read && operation.value.items().is_some_and(|items| items.contains(element))
     }
 
-    /// Does a read lack an element that was known before it began?
+    /// Returns whether `read` is missing an element that was known to be present before it began.
     fn lacks(&self, read: OperationId, element: &Value) -> bool {
         let known = self.ids.iter().filter(|id| {
             let operation = self.history.operation(**id);
@@ -147,7 +149,7 @@ impl Key<'_> {
             && known.is_some_and(|known| known < interval(self.history, read).0)
     }
 
-    /// Did no read that shows the element begin after this one?
+    /// Returns whether no read that contains the element began after `read`.
     fn is_last(&self, read: OperationId, element: &Value) -> bool {
         let place = |id: OperationId| (interval(self.history, id).0, id);
         !self.ids.iter().any(|id| place(*id) > place(read) && self.shows(*id, element))

@@ -1,7 +1,7 @@
-//! Calls that have no order which respects each client's own: every order is tried.
+//! Verifies counterexamples to sequential consistency by trying every order that respects each client's program order.
 //!
-//! Some calls speak for the whole history once all are among them that may explain one of their answers: any order of the
-//! whole, cut down to them, would be an order of theirs.
+//! A set of operations is a counterexample for the whole history if it includes every operation that may explain one of
+//! its results. Any valid order of the whole history, restricted to the set, would then be a valid order of the set.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -13,12 +13,12 @@ use crate::model::ModelKind;
 use crate::model::rules::{Role, role};
 
 impl Record<'_> {
-    /// Do these calls, with all that may explain their answers, have no order? Each key by itself, or all together. `None`
-    /// if they are too many to try.
+    /// Returns whether `calls`, together with every operation that may explain their results, have no valid order. With
+    /// `per_key`, each key is ordered separately. Returns `None` if there are too many operations to try.
     pub(crate) fn has_no_order(&self, calls: &[OperationId], per_key: bool) -> Option<bool> {
         let all: BTreeSet<OperationId> = (0..self.history.len() as OperationId).collect();
         let mut tried = Some(false);
-        // Where a search got stuck everywhere, only the whole has no order.
+        // If the search failed on every path, only the whole history may be unorderable, so try that too.
         for some in [self.closed(calls), all] {
             let keys = if per_key { self.keys.len() as u32 } else { 1 };
             for key in 0..keys {
@@ -39,7 +39,7 @@ impl Record<'_> {
         &self.keys[self.history.operation(id).key.0 as usize]
     }
 
-    /// With every call that may explain an answer.
+    /// Returns `calls` together with every operation that may explain one of their results.
     fn closed(&self, calls: &[OperationId]) -> BTreeSet<OperationId> {
         let mut all: BTreeSet<OperationId> = calls.iter().copied().collect();
         while all.len() <= TRIED_MAX {
@@ -53,7 +53,8 @@ impl Record<'_> {
         all
     }
 
-    /// A register shows one write; a set is an object for each of its elements; all else adds up.
+    /// Returns whether operation `id` may explain a result in `inside`. A register read observes one write, a set is
+    /// one object per element, and all other models are cumulative.
     fn may_explain(&self, id: OperationId, inside: &BTreeSet<OperationId>) -> bool {
         let call = self.history.operation(id);
         let of_key = || inside.iter().copied().filter(|other| self.history.operation(*other).key == call.key);
@@ -71,7 +72,7 @@ impl Record<'_> {
         }
     }
 
-    /// The elements of a set that these calls are about.
+    /// Returns the set elements that `calls` add or remove.
     fn elements(&self, calls: impl Iterator<Item = OperationId>) -> Vec<Value> {
         let calls = calls.map(|id| self.history.operation(id));
         let is_meant =
@@ -79,7 +80,7 @@ impl Record<'_> {
         calls.filter(is_meant).map(|call| call.value.clone()).collect()
     }
 
-    /// Tries every order of at most [`TRIED_MAX`] calls.
+    /// Tries every order of at most [`TRIED_MAX`] operations. Returns `None` if a limit is exceeded.
     fn is_orderable(&self, calls: &[OperationId]) -> Option<bool> {
         if calls.len() > TRIED_MAX {
             return None;

@@ -1,7 +1,7 @@
-//! The levels below linearizable by the letter of their definitions: what a few calls are said to show is looked up once more.
+//! Verifies counterexamples to the levels below linearizability directly from their definitions.
 //!
-//! Nothing of the judges is used here: no vector clocks, no blocks, no clusters. What came causally before a call is found
-//! by walking back from it. Which writes a text shows is not taken apart here.
+//! It shares nothing with the checking algorithms: no vector clocks, blocks or read groups. The causal past of an
+//! operation is found by walking backwards from it. Texts are not decomposed into the writes that they contain.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,36 +12,37 @@ use crate::model::ModelKind;
 use crate::model::read_groups::NONE;
 use crate::model::rules::{Role, Rules, role};
 
-/// Which writes of its key an answer must show, or something newer.
+/// The writes to its key that a result must reflect, either directly or through a newer write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// All that came causally before it.
+    /// Causal consistency: all writes in the operation's causal past.
     Past,
-    /// Those of its own client.
+    /// Read your writes: the earlier writes of the same client.
     Own,
-    /// Those that its client had read.
+    /// Monotonic reads: the writes that the same client has read before.
     Read,
-    /// Those of a client of whom its own had read a later one.
+    /// Monotonic writes: the earlier writes of any client from which this client has read a later write.
     Earlier,
-    /// Those that a client had read before it wrote what this one read.
+    /// Writes follow reads: the writes that another client had read before it made a write that this client has read.
     Followed,
 }
 
-/// A history as the definitions of the levels see it.
+/// A history, indexed for checking the definitions of the weaker levels.
 pub(crate) struct Record<'a> {
     pub(super) history: &'a History,
     pub(super) rules: &'a Rules,
     pub(super) keys: Vec<Key<'a>>,
-    /// Who may have written a value, or put in an element.
+    /// The operations that may have written each value or added each element.
     writers: HashMap<(KeyId, &'a Value), Vec<OperationId>>,
     versions: HashMap<(KeyId, &'a Value), OperationId>,
-    /// For each client its calls of known outcome, one after the other.
+    /// Each client's operations with a known outcome, in program order.
     sessions: Vec<Vec<OperationId>>,
-    /// How many calls of its client came before each.
+    /// For each operation, the number of operations before it in its client's session.
     place: Vec<usize>,
-    /// Which took effect: those that were acknowledged, and those that these saw.
+    /// Whether each operation took effect: it has a known outcome, or such an operation observed it, directly or
+    /// indirectly.
     happened: Vec<bool>,
-    /// Sets that nothing is removed from: only there an answer tells which adds came before it.
+    /// Whether each key has no removals. Only for a grow-only set does a read reveal which adds preceded it.
     grows: Vec<bool>,
 }
 
@@ -95,24 +96,24 @@ impl<'a> Record<'a> {
         record
     }
 
-    /// Is each of these a call of this history?
+    /// Checks that each of `calls` is an operation of this history.
     pub(crate) fn are_known(&self, calls: &[OperationId]) -> Result<(), Refusal> {
         calls.iter().find(|id| **id as usize >= self.history.len()).map_or(Ok(()), |id| Err(Refusal::Foreign(*id)))
     }
 
-    /// Are there texts? Which writes they show is not known here.
+    /// Returns whether any key is an appendable text. This verifier cannot tell which writes a text contains.
     pub(crate) fn has_texts(&self) -> bool {
         self.keys.iter().any(|key| key.model == ModelKind::Kv)
     }
 
-    /// The one write that an answer came from, or each of several; [`NONE`] is what was there at first. Empty where it shows
-    /// none, or where it could have come from others.
+    /// Returns the writes that operation `id` read from; [`NONE`] stands for the initial value. The result is empty if
+    /// the operation observed nothing or its source is ambiguous.
     fn reads(&self, id: OperationId) -> Vec<OperationId> {
         let call = self.history.operation(id);
         let one =
             |value: &Value, at_first: bool| match (self.writers.get(&(call.key, value)).map(Vec::as_slice), at_first) {
                 (None, true) => Some(NONE),
-                // Nobody sees what it wrote itself.
+                // An operation cannot observe its own write.
                 (Some([writer]), false) if *writer != id => Some(*writer),
                 _ => None,
             };
@@ -136,7 +137,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// All that came causally before a call; itself, if that goes in a circle.
+    /// Returns the causal past of an operation. It includes the operation itself only if there is a causal cycle.
     fn past(&self, id: OperationId) -> HashSet<OperationId> {
         let (mut past, mut stack) = (HashSet::new(), vec![id]);
         let mut walked = vec![0; self.sessions.len()];
@@ -156,13 +157,13 @@ impl<'a> Record<'a> {
         call.kind != Kind::Read && call.outcome != Outcome::Fail
     }
 
-    /// The calls that the client of this one had made before.
+    /// Returns the earlier operations in the session of operation `id`.
     fn before(&self, id: OperationId) -> impl Iterator<Item = OperationId> {
         let session = &self.sessions[self.history.operation(id).client.0 as usize];
         session[..self.place[id as usize]].iter().copied()
     }
 
-    /// Was the one over, for its client, before it called the other?
+    /// Returns whether `id` precedes `later` in the same client's session.
     pub(super) fn is_earlier(&self, id: OperationId, later: OperationId) -> bool {
         let client = |id: OperationId| self.history.operation(id).client;
         client(id) == client(later) && self.is_known(id) && self.place[id as usize] < self.place[later as usize]
@@ -172,7 +173,8 @@ impl<'a> Record<'a> {
         id != NONE && self.history.operation(id).outcome != Outcome::Unknown
     }
 
-    /// Does one of these answers lack one of these writes, though it must show that or a newer one?
+    /// Returns whether a result among `calls` misses a write among `calls` that it must reflect according to
+    /// `required_writes`.
     pub(crate) fn misses(&self, calls: &[OperationId], due: Due) -> bool {
         calls.iter().filter(|id| self.happened[**id as usize]).any(|id| {
             let (reads, past) = (self.reads(*id), self.past(*id));
@@ -195,7 +197,8 @@ impl<'a> Record<'a> {
 
     fn is_due(&self, write: OperationId, id: OperationId, due: Due) -> bool {
         let read_before = |id: OperationId| self.before(id).flat_map(|before| self.reads(before));
-        // One answer of several writes may show the later and lack the earlier.
+        // Include the operation's own reads: a result with multiple writes may contain a later one and miss an earlier
+        // one.
         let read_until = |id: OperationId| read_before(id).chain(self.reads(id));
         match due {
             Due::Past => true,
@@ -208,8 +211,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Must each of some of these come before the next, in a circle: causally, or because an answer that came after the one
-    /// shows the other?
+    /// Returns whether the required order among `calls` has a cycle. One operation must precede another if it does so
+    /// causally, or if a result that causally follows the first write returned the second.
     pub(crate) fn disagrees(&self, calls: &[OperationId]) -> bool {
         if calls.len() > TRIED_MAX {
             return false;

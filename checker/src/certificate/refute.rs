@@ -1,10 +1,11 @@
-//! Counterexamples of sets and queues that need no trying.
+//! Verifies set and queue counterexamples that need no exhaustive search.
 //!
-//! *Too little was put in*: an answer shows an element that nobody put in, or more dequeues took it than put it in.
-//! Whatever else happened, that has no order.
+//! *Too few insertions*: a result contains an element that was never inserted, or an element was dequeued more often
+//! than it was enqueued. No order can explain that, whatever else happened.
 //!
-//! *Never empty*: at each moment of an empty answer some element was surely inside. The elements that show it may be many,
-//! too many to try every order; but each must only reach past where the one before it ended, so they are walked along once.
+//! *Never empty*: throughout a dequeue that returned empty, some element was definitely in the queue. There may be too
+//! many such elements to try every order, but their intervals only need to cover that of the dequeue, which one pass
+//! can check.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::model::rules::interval;
 
 impl Key<'_> {
-    /// Do these answers show an element more often than it was put in?
+    /// Returns whether `observers` return an element more often than it was inserted.
     pub(super) fn shows_too_much(&self, answers: &[OperationId]) -> bool {
         let [element] = self.about.iter().copied().collect::<Vec<_>>()[..] else { return false };
         let is_of = |id: &OperationId, kinds: &[Kind]| {
@@ -33,12 +34,13 @@ impl Key<'_> {
         answers.iter().filter(is_shown).count() > put
     }
 
-    /// Was one of these elements surely inside at each moment of the empty answer?
+    /// Returns whether one of the relevant elements was definitely in the queue at every moment of the dequeue `empty`.
     pub(super) fn covers(&self, empty: OperationId) -> bool {
-        // When each element was in at the latest, and when it was gone at the earliest.
+        // For each element, the latest time by which it was enqueued and the earliest time at which it may have been
+        // dequeued.
         let mut inside: HashMap<&Value, (Time, Time)> = HashMap::new();
         let mut untold = false;
-        // Where something was there at first, an element may have been there beside its equal.
+        // With a non-empty initial value, an element may have been in the queue twice.
         if self.rules.init.items().is_some_and(|items| !items.is_empty()) {
             return false;
         }
@@ -49,7 +51,7 @@ impl Key<'_> {
                 (_, Outcome::Fail) | (Kind::Read, _) => {}
                 (Kind::Enqueue, _) if self.about.contains(&operation.value) => {
                     let way = inside.entry(&operation.value).or_insert((Time::MIN, NEVER));
-                    // Put in twice, it tells nothing.
+                    // An element that was enqueued twice proves nothing.
                     way.0 = if way.0 == Time::MIN { end } else { NEVER };
                 }
                 (Kind::Dequeue, Outcome::Unknown) => untold = true,

@@ -1,4 +1,5 @@
-//! Verifies orders that respect each client's own, but not real time: of all keys together, or of each key by itself.
+//! Verifies witness orders that respect each client's program order but not real time, either across all keys or per
+//! key.
 
 use std::collections::HashMap;
 
@@ -7,8 +8,8 @@ use crate::history::{History, KeyId, OperationId, Time};
 use crate::model::ModelKind;
 use crate::model::rules::{Rules, interval};
 
-/// Each operation that took effect stands in the order once, none of a client behind one that it called after the end of
-/// the first, and every answer is what its key would have said there.
+/// Checks that every operation that took effect appears in `order` exactly once, that no operation comes after one that
+/// the same client invoked after it ended, and that every result matches the key's model at its position.
 pub(crate) fn verify_sessions(
     history: &History,
     model: ModelKind,

@@ -1,4 +1,4 @@
-//! Counterexamples of queues that are judged by their end: everything is counted once more.
+//! Verifies `total-queue` counterexamples by recounting all elements.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use crate::Value;
 use crate::history::{Kind, Operation, OperationId, Outcome};
 use crate::report::Anomaly;
 
-/// What an answer of a queue shows.
+/// Returns the elements in a queue operation's result.
 fn shown(operation: &Operation) -> &[Value] {
     match operation.kind {
         Kind::Drain | Kind::Read => drained(&operation.value).unwrap_or_default(),
@@ -19,7 +19,7 @@ fn shown(operation: &Operation) -> &[Value] {
 }
 
 impl Key<'_> {
-    /// Did something come out that never went in, or go in that never came out?
+    /// Returns whether `calls` show an element that was dequeued but never enqueued, or enqueued but never dequeued.
     pub(super) fn breaks_total(&self, anomaly: Anomaly, calls: &[OperationId]) -> bool {
         match anomaly {
             Anomaly::NeverWritten | Anomaly::AbortedRead => {
@@ -30,7 +30,7 @@ impl Key<'_> {
         }
     }
 
-    /// Does an answer show an element that no call can have put there?
+    /// Returns whether the result of operation `id` contains an element that no operation can have inserted.
     pub(super) fn shows_what_nobody_put(&self, id: OperationId) -> bool {
         let answer = self.history.operation(id);
         let at_first = self.rules.init.items().unwrap_or_default();
@@ -43,8 +43,9 @@ impl Key<'_> {
         answer.outcome == Outcome::Ok && !shown(answer).iter().all(is_known)
     }
 
-    /// Was this put in for sure before the last drain began (or there at first), and taken less often than that? Then it
-    /// is lost, unless calls that never answered may have taken all that is missing.
+    /// Returns whether the element of `enqueue` (or, for `None`, an initial element) is lost: it was definitely
+    /// enqueued before the last drain began, and dequeued fewer times than enqueued. It is not lost if operations with
+    /// an unknown outcome may have taken all missing elements.
     fn is_lost_for_good(&self, put: Option<OperationId>) -> bool {
         let all = || self.ids.iter().map(|id| self.history.operation(*id));
         let open = |kind: Kind| all().filter(|call| call.kind == kind && call.outcome == Outcome::Unknown).count();

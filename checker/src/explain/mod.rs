@@ -1,4 +1,4 @@
-//! Violations in words: the one sentence a reader wants first.
+//! One-sentence explanations of violations.
 
 mod objects;
 pub(crate) mod timeline;
@@ -12,19 +12,19 @@ pub(crate) use objects::{
 };
 pub(crate) use verdicts::{given_twice, log, lost, shown_twice, version_back};
 
-/// A client as a sentence can name it: a number alone would be read as a value.
+/// Returns a client's name for use in a sentence. A numeric name gets a prefix, so that it is not mistaken for a value.
 pub(crate) fn who(history: &History, client: ClientId) -> String {
     let name = history.client_name(client);
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { format!("client {name}") } else { name.to_string() }
 }
 
-/// `c2 read reg/k3 → v4 at 1.902s`.
+/// Describes an operation, for example `c2 read reg/k3 → v4 at 1.902s`.
 pub fn describe(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
     let clock = history.clock();
     let (client, key) = (who(history, operation.client), history.key_name(operation.key));
-    // A history of one object need not name it.
+    // In a history of a single object, the key name may be empty.
     let with = |word: &str| if key.is_empty() { String::new() } else { format!("{word} {key}") };
     let key = with("");
     let value = &operation.value;
@@ -36,7 +36,7 @@ pub fn describe(history: &History, id: OperationId) -> String {
         Kind::Write if key.is_empty() => format!("wrote {value}"),
         Kind::Write => format!("wrote{key} = {value}"),
         Kind::Cas if operation.outcome == Outcome::Fail => {
-            let seen = operation.seen().map(|seen| format!(" (it held {seen})")).unwrap_or_default();
+            let seen = operation.seen().map(|seen| format!(" (actual value {seen})")).unwrap_or_default();
             format!("could not swap{key} from {} to {value}{seen}", operation.expected())
         }
         Kind::Cas => format!("swapped{key} from {} to {value}", operation.expected()),
@@ -52,7 +52,7 @@ pub fn describe(history: &History, id: OperationId) -> String {
         Kind::Txn => format!("committed {value}"),
         Kind::Send => format!("sent {value}{}", with(" to")),
         Kind::Poll => format!("polled{key}: {}", briefly(value)),
-        Kind::Generate => format!("was given the id {value}"),
+        Kind::Generate => format!("received the id {value}"),
     };
     match operation.outcome {
         Outcome::Unknown => format!("{client} may have {call} from {}", clock.show(operation.invoke)),
@@ -60,7 +60,7 @@ pub fn describe(history: &History, id: OperationId) -> String {
     }
 }
 
-/// A value, or how many elements it has: a wall of them tells nothing.
+/// Formats a value, or only its element count if it is a long collection.
 pub(crate) fn briefly(value: &Value) -> String {
     match value.items() {
         Some(items) if items.len() > LISTED_MAX => format!("({} elements)", items.len()),
@@ -68,10 +68,10 @@ pub(crate) fn briefly(value: &Value) -> String {
     }
 }
 
-/// More operations than this are not listed in a sentence.
+/// Maximum number of operations or elements listed in a sentence.
 const LISTED_MAX: usize = 8;
 
-/// The sentence for a conflict of one register key.
+/// Returns the explanation of a conflict on a register key.
 pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
     let ids = &conflict.operations;
     let show = |id: OperationId| describe(history, id);
@@ -79,24 +79,28 @@ pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
     let start = |id: OperationId| clock.show(history.operation(id).invoke);
     let end = |id: OperationId| clock.show(history.operation(id).end());
     match conflict.anomaly {
-        Anomaly::NeverWritten => format!("{}, but nobody ever wrote that value", show(ids[0])),
+        Anomaly::NeverWritten => format!("{}, but that value was never written", show(ids[0])),
         Anomaly::AbortedRead => {
             format!("{}, but the only write of that value definitely failed ({})", show(ids[0]), show(ids[1]))
         }
         Anomaly::SwappedTwice => {
-            format!("{} and {}, but that value was written once and each swap used it up", show(ids[0]), show(ids[1]))
+            format!(
+                "{} and {}, but that value was written only once, so only one swap could replace it",
+                show(ids[0]),
+                show(ids[1])
+            )
         }
         Anomaly::SwapCycle => {
-            format!("{}, but the value it expected was only ever written by swaps that followed from it", show(ids[0]))
+            format!("{}, but the value it expected was written only by swaps that depend on this one", show(ids[0]))
         }
         Anomaly::Torn => format!(
-            "{}, and that was over before {} began at {}, which must come first",
+            "{}, which ended before an operation that must precede it began: {} (invoked at {})",
             show(ids[0]),
             show(ids[1]),
             start(ids[1])
         ),
         Anomaly::Overlap => overlap(history, ids),
-        // Those about elements have sentences of their own, where they are found.
+        // Anomalies of other models get their explanations where they are detected.
         Anomaly::Missing
         | Anomaly::Incomparable
         | Anomaly::TakenTwice
@@ -115,20 +119,20 @@ pub(crate) fn words(history: &History, conflict: &Conflict) -> String {
         | Anomaly::VersionBack => overlap(history, ids),
         Anomaly::NoOrder if ids.len() <= LISTED_MAX => overlap(history, ids),
         Anomaly::NoOrder => format!(
-            "no order of the operations up to {} explains every answer; the last to return was: {}",
+            "no order of the operations up to {} explains every result; the last to return was: {}",
             end(ids[ids.len() - 1]),
             show(ids[ids.len() - 1])
         ),
     }
 }
 
-/// Two blocks that must each precede the other. The common shape is a stale read.
+/// Explains two blocks of operations that must each precede the other. The usual case is a stale read.
 fn overlap(history: &History, ids: &[OperationId]) -> String {
     let clock = history.clock();
     let writes = |id: &OperationId| matches!(history.operation(*id).kind, Kind::Write | Kind::Cas);
     let stale = ids.iter().find_map(|read| {
         let operation = history.operation(*read);
-        // What nobody here wrote was there at first.
+        // If no operation in the conflict wrote the value, it is the initial value.
         let initial = !ids.iter().any(|id| writes(id) && history.operation(*id).value == operation.value);
         let newer = ids.iter().find(|newer| {
             let other = history.operation(**newer);
@@ -156,12 +160,16 @@ fn overlap(history: &History, ids: &[OperationId]) -> String {
             clock.show(newer.ret),
         );
     }
-    let mut text = String::from("these cannot be ordered: ");
+    let mut text = String::from("these operations cannot be ordered: ");
     for (at, id) in ids.iter().enumerate() {
         if at > 0 {
             text.push_str("; ");
         }
-        text.push_str(&format!("{} (from {})", describe(history, *id), clock.show(history.operation(*id).invoke)));
+        text.push_str(&format!(
+            "{} (invoked at {})",
+            describe(history, *id),
+            clock.show(history.operation(*id).invoke)
+        ));
     }
     text
 }

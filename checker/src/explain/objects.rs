@@ -1,4 +1,4 @@
-//! Sentences about elements of sets and queues, and about sums: each names the culprit first.
+//! Explanations of violations on sets, queues, counters and locks. Each starts with the offending operation.
 
 use super::{LISTED_MAX, describe, who};
 use crate::Value;
@@ -11,32 +11,33 @@ fn start(history: &History, id: OperationId) -> String {
     history.clock().show(history.operation(id).invoke)
 }
 
-/// An answer shows what nobody put in.
+/// Explains a result that contains an element that was never inserted.
 pub(crate) fn never_put(history: &History, answer: OperationId, value: &Value, failed: Option<OperationId>) -> String {
     let answer = describe(history, answer);
     match failed {
         Some(failed) => format!(
-            "{answer}, which shows {value}, but the only call that put it in definitely failed ({})",
+            "{answer}, which contains {value}, but the only operation that inserted it definitely failed ({})",
             describe(history, failed)
         ),
-        None => format!("{answer}, which shows {value}, but nobody ever put that in"),
+        None => format!("{answer}, which contains {value}, but that element was never inserted"),
     }
 }
 
-/// An answer shows an element before it was put in.
+/// Explains a result that contains an element before it was inserted.
 pub(crate) fn too_early(history: &History, answer: OperationId, putter: OperationId, value: &Value) -> String {
     format!(
-        "{}, which shows {value}, but that was over before the call that put it in began at {} ({})",
+        "{}, which contains {value}, but it returned before the insertion began at {} ({})",
         describe(history, answer),
         start(history, putter),
         describe(history, putter)
     )
 }
 
-/// Two reads, each lacking what the other shows.
+/// Explains two reads that are each missing an element of the other.
 pub(crate) fn incomparable(history: &History, one: OperationId, other: OperationId, about: &[Value]) -> String {
     format!(
-        "{} and {}: the first shows {} and not {}, the second {} and not {}, so neither can come first",
+        "{} and {}: the first contains {} but not {}, and the second contains {} but not {}, so neither can come \
+         first",
         describe(history, one),
         describe(history, other),
         about[0],
@@ -46,50 +47,52 @@ pub(crate) fn incomparable(history: &History, one: OperationId, other: Operation
     )
 }
 
-/// A read lacks an element that was surely there.
+/// Explains a read that is missing an element that must have been present.
 pub(crate) fn missing(history: &History, reads: &[OperationId], adds: &[OperationId], about: &[Value]) -> String {
     let (read, lost) = (describe(history, reads[0]), &about[0]);
     let from = start(history, reads[0]);
     match (reads, adds) {
-        (_, []) => format!("{read}, without {lost}, which was there at first and which nobody removed"),
+        (_, []) => format!("{read}, without {lost}, which was in the initial value and was never removed"),
         ([_, earlier], _) => format!(
-            "{read} (from {from}), without {lost}, which a read that was over before had shown ({})",
+            "{read} (invoked at {from}), without {lost}, which an earlier completed read returned ({})",
             describe(history, *earlier)
         ),
         (_, [add, other]) => format!(
-            "{read}, which shows {} and not {lost}, but {lost} was there before {} was added from {} on ({})",
+            "{read}, which contains {} but not {lost}, although {lost} was added before the add of {} began at {} \
+             ({})",
             about[1],
             about[1],
             start(history, *other),
             describe(history, *add)
         ),
         (_, [add, ..]) => {
-            format!("{read} (from {from}), without {lost}, which was there before ({})", describe(history, *add))
+            format!("{read} (invoked at {from}), without {lost}, which was added earlier ({})", describe(history, *add))
         }
     }
 }
 
-/// One element was taken by two.
+/// Explains an element that was dequeued twice.
 pub(crate) fn taken_twice(history: &History, one: OperationId, other: OperationId, value: &Value) -> String {
-    format!("{} and {}, but {value} was put in once", describe(history, one), describe(history, other))
+    format!("{} and {}, but {value} was enqueued only once", describe(history, one), describe(history, other))
 }
 
-/// A queue gave a later element first. The calls: that was taken first, both enqueues, and who took the earlier one.
+/// Explains a FIFO violation. `calls` holds the dequeue of the later element, both enqueues, and the dequeue of the
+/// earlier element if there is one.
 pub(crate) fn overtaken(history: &History, calls: &[OperationId], about: &[Value]) -> String {
     let (first, second) = (&about[0], &about[1]);
     let fate = match calls.get(3) {
-        Some(taken) => format!("was taken only from {} on", start(history, *taken)),
-        None => "was never taken".to_string(),
+        Some(taken) => format!("was not dequeued before {}", start(history, *taken)),
+        None => "was never dequeued".to_string(),
     };
     format!(
-        "{}, but {first} was put in before {second} ({}; {second} from {} on) and {fate}",
+        "{}, but {first} was enqueued before {second} ({}; the enqueue of {second} began at {}) and {fate}",
         describe(history, calls[0]),
         describe(history, calls[1]),
         start(history, calls[2])
     )
 }
 
-/// An empty answer while something was inside.
+/// Explains a dequeue that returned empty while the queue held an element.
 pub(crate) fn never_empty(history: &History, calls: &[OperationId], about: &[Value]) -> String {
     let clock = history.clock();
     let (from, put) = (start(history, calls[0]), describe(history, calls[1]));
@@ -99,15 +102,12 @@ pub(crate) fn never_empty(history: &History, calls: &[OperationId], about: &[Val
     let more = if about.len() > LISTED_MAX { format!(" and {} more", about.len() - LISTED_MAX) } else { String::new() };
     let found = format!("{client} found the queue empty between {from} and {until}");
     match about {
-        [value] => format!("{found}, but {value} was inside all the time ({put})"),
-        _ => format!(
-            "{found}, but one after the other {}{more} were inside all the time (first {put})",
-            listed.join(", ")
-        ),
+        [value] => format!("{found}, but {value} was in the queue throughout ({put})"),
+        _ => format!("{found}, but at every moment it held one of {}{more} (first: {put})", listed.join(", ")),
     }
 }
 
-/// A counter that shows what no sum can be.
+/// Explains a counter read that is not a possible sum.
 pub(crate) fn sum(history: &History, ids: &[OperationId], rules: &Rules, reads: &[OperationId]) -> String {
     let (earlier, read) = if let [earlier, read] = reads { (Some(*earlier), *read) } else { (None, reads[0]) };
     let shown = describe(history, read);
@@ -115,22 +115,22 @@ pub(crate) fn sum(history: &History, ids: &[OperationId], rules: &Rules, reads: 
     let added = limits.shown - limits.before;
     let since = match earlier {
         Some(earlier) => format!("since {}", describe(history, earlier)),
-        None => format!("to the {} at first", limits.before),
+        None => format!("to the initial value {}", limits.before),
     };
     if added < limits.least {
-        format!("{shown}, but at least {} was added {since}, so it must show {} or more", limits.least, {
+        format!("{shown}, but at least {} was added {since}, so the value must be at least {}", limits.least, {
             limits.before + limits.least
         })
     } else if added > limits.most {
-        format!("{shown}, but at most {} can have been added {since}, so it must show {} or less", limits.most, {
+        format!("{shown}, but at most {} can have been added {since}, so the value must be at most {}", limits.most, {
             limits.before + limits.most
         })
     } else {
-        format!("{shown}, but every amount that was added is a multiple of {}, and {added} is none", limits.divisor)
+        format!("{shown}, but every added amount is a multiple of {}, and {added} is not", limits.divisor)
     }
 }
 
-/// Two sections of a lock that cannot come one after the other: the calls of one, and the acquire of the other.
+/// Explains two conflicting sections of a lock, given the acquire and release of one and the acquire of the other.
 pub(crate) fn held(
     history: &History,
     anomaly: Anomaly,
@@ -140,7 +140,8 @@ pub(crate) fn held(
     let token = |id: OperationId| &history.operation(id).value;
     if anomaly == Anomaly::TokenBack {
         return format!(
-            "{} with the token {}, and {} with the token {}, though the first must come before",
+            "{} with token {}, and {} with token {}, but the tokens do not increase in the order in which the lock \
+             was held",
             describe(history, acquire),
             token(acquire),
             describe(history, other),
@@ -148,18 +149,18 @@ pub(crate) fn held(
         );
     }
     let until = match release {
-        OperationId::MAX => "never gave it back".to_string(),
-        release => format!("gave it back from {} on", start(history, release)),
+        OperationId::MAX => "never released it".to_string(),
+        release => format!("did not release it before {}", start(history, release)),
     };
     format!(
-        "{}, but {} held it: {} and {until}",
+        "{}, but {} held the lock: {} and {until}",
         describe(history, other),
         who(history, history.operation(acquire).client),
         describe(history, acquire)
     )
 }
 
-/// A lock was given back by who did not hold it.
+/// Explains a release by a client that did not hold the lock.
 pub(crate) fn not_held(history: &History, release: OperationId) -> String {
-    format!("{}, but did not hold it", describe(history, release))
+    format!("{}, but did not hold the lock", describe(history, release))
 }

@@ -1,19 +1,19 @@
-//! An anomaly as a picture in text: one line per operation, bars under a common axis.
+//! Text timeline of an anomaly: one line per operation, drawn as bars on a common time axis.
 //!
 //! ```text
 //! c1  ├──put v7───────ok┤
 //! c2                        ├get→v4!┤
 //! ```
-//! Distances are ranks, not times: every distinct moment among the shown operations gets a column, wide enough for the
-//! words between its neighbours, so that a microsecond and an hour are both legible. An operation without an end runs
-//! off to the right (`┄?`).
+//! The axis shows order, not duration. Each distinct time among the operations gets a column, spaced widely enough for
+//! the labels, so that a microsecond and an hour are equally legible. An operation that never returned extends to the
+//! right edge (`┄?`).
 
 use std::fmt::Write;
 
 use crate::explain::briefly;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
 
-/// An operation in a few words, as they stand inside a bar: `put v7`, `get→v4`.
+/// Returns the short label of an operation that is drawn inside its bar, such as `put v7` or `get→v4`.
 pub fn label(history: &History, id: OperationId) -> String {
     let operation = history.operation(id);
     let value = &operation.value;
@@ -43,7 +43,7 @@ pub fn label(history: &History, id: OperationId) -> String {
     }
 }
 
-/// The aligned timeline of some operations, in order of invocation; each line ends with the times.
+/// Draws the timeline of `operations` in invocation order. Each line ends with the operation's start and end times.
 pub fn timeline(history: &History, operations: &[OperationId]) -> String {
     let mut operations = operations.to_vec();
     operations.sort_unstable_by_key(|id| (history.operation(*id).invoke, *id));
@@ -52,7 +52,7 @@ pub fn timeline(history: &History, operations: &[OperationId]) -> String {
     moments.sort_unstable();
     moments.dedup();
     let rank = |time: Time| moments.partition_point(|moment| *moment < time);
-    // Columns move right until every bar holds its words.
+    // Shift columns to the right until every bar is wide enough for its label.
     let mut columns: Vec<usize> = (0..moments.len()).map(|rank| rank * 2).collect();
     for id in &operations {
         let operation = history.operation(*id);
@@ -88,7 +88,7 @@ pub fn timeline(history: &History, operations: &[OperationId]) -> String {
         let gap = " ".repeat(name_width - name.chars().count());
         let (from, to) = (clock.show(operation.invoke), clock.show(operation.end()));
         let line = if operation.line > 0 { format!("  line {}", operation.line) } else { String::new() };
-        let _ = writeln!(text, "{name}{gap}  {bar}{pad}  {from} – {to}{line}"); // a String takes everything
+        let _ = writeln!(text, "{name}{gap}  {bar}{pad}  {from} – {to}{line}"); // writing to a String cannot fail
     }
     text
 }

@@ -1,6 +1,6 @@
-//! Bytes as text.
+//! Base64 encoding and decoding.
 
-/// Standard base64, padding optional.
+/// Decodes standard base64. Padding is optional.
 pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = text.strip_suffix(b"==").or(text.strip_suffix(b"=")).unwrap_or(text);
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
@@ -12,7 +12,7 @@ pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
             b'0'..=b'9' => digit - b'0' + 52,
             b'+' => 62,
             b'/' => 63,
-            _ => return Err("bad base64".to_string()),
+            _ => return Err("invalid base64".to_string()),
         };
         bits = bits << 6 | u32::from(six);
         count += 6;
@@ -22,10 +22,10 @@ pub(crate) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, String> {
             bits &= (1 << count) - 1;
         }
     }
-    if count >= 6 { Err("bad base64".to_string()) } else { Ok(bytes) }
+    if count >= 6 { Err("invalid base64".to_string()) } else { Ok(bytes) }
 }
 
-/// Standard base64 with padding.
+/// Encodes as standard base64 with padding.
 pub(crate) fn encode_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);

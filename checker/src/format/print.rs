@@ -1,18 +1,18 @@
-//! Values and texts as files have them.
+//! Formatting of values, strings and durations for output.
 
 use std::time::Duration;
 
 use crate::Value;
 use crate::format::base64::encode_base64;
 
-/// What begins an export as EDN and tells what EDN has no words for.
+/// Prefix of the comment line that starts an EDN export. The line holds metadata that EDN cannot express.
 pub(crate) const EDN_MARK: &str = "; quorate ";
-/// The tag of bytes in base64.
+/// EDN tag of a base64-encoded byte string.
 pub(crate) const BYTES_TAG: &str = "#quorate/bytes";
-/// The tag of a byte and how often it is repeated.
+/// EDN tag of a repeated byte and its count.
 pub(crate) const FILL_TAG: &str = "#quorate/fill";
 
-/// A duration in three figures or so.
+/// Formats a duration with about three significant digits.
 pub(crate) fn show_took(took: Duration) -> String {
     match took.as_millis() {
         0..10 => format!("{:.2} ms", took.as_secs_f64() * 1e3),
@@ -21,12 +21,12 @@ pub(crate) fn show_took(took: Duration) -> String {
     }
 }
 
-/// So many of something: `1 key`, `2 keys`.
+/// Formats a count with its noun, pluralized: `1 key`, `2 keys`.
 pub(crate) fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A value as EDN, whole.
+/// Formats a value as EDN, without abbreviation.
 pub(crate) fn edn(value: &Value) -> String {
     match value {
         Value::Absent | Value::Any => "nil".to_string(),
@@ -34,7 +34,7 @@ pub(crate) fn edn(value: &Value) -> String {
         Value::Token(token) => token.to_string(),
         Value::Fill { byte, len } => format!("{FILL_TAG} [{byte} {len}]"),
         Value::List(items) => match items.as_slice() {
-            // A form with its tag, as it was read.
+            // A tagged element is printed as it was read.
             [Value::Token(tag), inner] if tag.starts_with('#') && is_tag(tag) => format!("{tag} {}", edn(inner)),
             items => format!("[{}]", items.iter().map(edn).collect::<Vec<String>>().join(" ")),
         },
@@ -55,12 +55,12 @@ pub(crate) fn edn(value: &Value) -> String {
     }
 }
 
-/// Is a token that begins with a sharp the tag of what follows?
+/// Returns whether a token that starts with `#` is a tag for the element that follows.
 fn is_tag(token: &str) -> bool {
     token.as_bytes().get(1).is_some_and(u8::is_ascii_alphabetic)
 }
 
-/// A text as a string of JSON, which one of EDN is too.
+/// Appends `text` as a JSON string literal, which is also a valid EDN string.
 pub(crate) fn put_text(text: &str, line: &mut String) {
     line.push('"');
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! Writers: a history as a file.
+//! Writes a history to a file, as native JSONL or as Jepsen EDN.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use crate::history::{
     FailedCas, History, Kind, Level, Meaning, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time,
 };
 
-/// Writes a history in our own form, a header and one line per operation.
+/// Writes a history in the native JSONL format: a header, then one line per operation.
 pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
     let mut line = format!("{{\"quorate_history\":1,\"model\":\"kv\",\"clock\":\"{}\"", history.clock().name());
     if history.meaning().failed_cas == FailedCas::Never {
@@ -32,21 +32,22 @@ pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
     to.flush()
 }
 
-/// Writes a history as Jepsen EDN: one map per event, in the order of time, keys as independent `[key value]` pairs.
+/// Writes a history as Jepsen EDN: one map per event, in time order, with keys as independent `[key value]` pairs.
 ///
-/// Judged again it has the same verdict. For that the first line, a comment, tells what EDN has no words for (what nil
-/// reads and failed swaps mean, what keys hold at first, that events of one time are concurrent), and events carry what
-/// Jepsen's have not (`:version`, `:level`, `:seen`, `:client` where a client goes on as another process). Other checkers
-/// do not know these: there a verdict may be weaker. Times become nanoseconds, as Jepsen has them, where they fit.
+/// Checking the export gives the same verdict. To that end, the first line is a comment with the semantics that EDN
+/// cannot express: the meaning of nil reads and failed swaps, the initial value, and that events with equal times are
+/// concurrent. Events also carry fields that Jepsen does not have: `:version`, `:level`, `:seen`, and `:client` if a
+/// client continues as another process. Other checkers ignore these, so their verdict may be weaker. Times are
+/// converted to nanoseconds, as in Jepsen, if they fit.
 ///
 /// # Errors
-/// Of kind `InvalidInput` if the history has no such form, with the reason.
+/// Returns an `InvalidInput` error with the reason if the history cannot be represented in EDN.
 pub fn write_jepsen_edn(history: &History, to: impl Write) -> io::Result<()> {
     fits_edn(history).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))?;
     write_edn(history, history.meaning(), to)
 }
 
-/// Why a history cannot be written as EDN and have the same verdict there.
+/// Returns an error with the reason if the history cannot be written as EDN without changing its verdict.
 pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
     let ok_reads = |value: Value| {
         let is_one =
@@ -55,7 +56,8 @@ pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
     };
     if let (Some(any), Some(absent)) = (ok_reads(Value::Any), ok_reads(Value::Absent)) {
         return Err(format!(
-            "one read did not say what it saw (line {}), another saw that nothing was there (line {}), and EDN has nil for both",
+            "one read did not report its value (line {}) and another read an absent value (line {}), but EDN uses \
+             nil for both",
             any.line, absent.line
         ));
     }
@@ -63,17 +65,20 @@ pub(crate) fn fits_edn(history: &History) -> Result<(), String> {
         && let Some(txn) = history.operations().iter().find(|operation| operation.kind == Kind::Txn)
     {
         return Err(format!(
-            "a transaction stands beside other keys (line {}), which EDN tells apart by [k v]",
+            "the history has both a transaction (line {}) and other keys, which EDN can distinguish only as [k v] \
+             tuples",
             txn.line
         ));
     }
     match history.operations().iter().find(|operation| holds_any(&operation.value)) {
-        Some(operation) => Err(format!("a value holds one that nobody knows (line {})", operation.line)),
+        Some(operation) => {
+            Err(format!("a value contains an unknown element (line {}), which EDN cannot represent", operation.line))
+        }
         None => Ok(()),
     }
 }
 
-/// Is part of a value unknown?
+/// Returns whether a collection contains `Value::Any` at any depth.
 fn holds_any(value: &Value) -> bool {
     let is_any = |value: &Value| *value == Value::Any || holds_any(value);
     match value {
@@ -83,8 +88,9 @@ fn holds_any(value: &Value) -> bool {
     }
 }
 
-/// The events of a history as EDN has them: what happens at one time ends first where its client goes on at once, else
-/// begins first, so that whoever goes by order alone sees what overlaps.
+/// Returns the invocation and return events in EDN order. At equal times a return comes first if its client immediately
+/// invokes another operation. Otherwise invocations come first, so that a checker that uses only the order sees the
+/// overlap.
 fn events(history: &History) -> Vec<(Time, u8, u32, bool)> {
     let begins: FastSet<(u32, u64)> =
         history.operations().iter().map(|operation| (operation.client.0, operation.invoke as u64)).collect();
@@ -106,9 +112,9 @@ fn events(history: &History) -> Vec<(Time, u8, u32, bool)> {
     events
 }
 
-/// The same, for a history that fits, with what its form means.
+/// Writes a history that passed `check_representable_in_edn`, with `meaning` in the header comment.
 pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write) -> io::Result<()> {
-    // What has no room in nanoseconds keeps its own unit: the order is what matters.
+    // If any time overflows in nanoseconds, keep the original unit; only the order matters.
     let tick_ns = history.clock().tick_ns();
     let fits = |time: Time| time.checked_mul(tick_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
     let ends = |operation: &Operation| fits(operation.invoke) && (operation.end() == NEVER || fits(operation.ret));
@@ -121,7 +127,8 @@ pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write
     };
     writeln!(to, "{EDN_MARK}order=times nil={nil} failed-cas={failed_cas} init={}", edn(&meaning.init))?;
     let tuples = !history.operations().iter().any(|operation| operation.kind == Kind::Txn);
-    // A process that is busy, or whose last call never ended, is left to that: its client goes on as another one.
+    // A Jepsen process has at most one open operation. If the client's process is still busy, or its last operation
+    // never returned, the client continues as a new process.
     let mut process: Vec<u32> = (0..history.clients().len() as u32).collect();
     let mut next_process = process.len() as u32;
     let mut busy = vec![false; process.len()];
@@ -164,7 +171,7 @@ pub(crate) fn write_edn(history: &History, meaning: &Meaning, mut to: impl Write
     to.flush()
 }
 
-/// The name of a call and its value, as Jepsen has them.
+/// Returns the `:f` name and the `:value` of an operation's event, as in Jepsen.
 fn called(operation: &Operation, is_end: bool) -> (&'static str, String) {
     let value = || edn(&operation.value);
     let known = || if is_end && operation.outcome == Outcome::Ok { value() } else { "nil".to_string() };
@@ -181,7 +188,7 @@ fn called(operation: &Operation, is_end: bool) -> (&'static str, String) {
     }
 }
 
-/// The fields that few events have.
+/// Formats the optional fields of an EDN event.
 fn more(operation: &Operation, is_end: bool, client: Option<u32>) -> String {
     let mut more = String::new();
     if let Some(client) = client {
@@ -207,7 +214,7 @@ fn more(operation: &Operation, is_end: bool, client: Option<u32>) -> String {
     more
 }
 
-/// Puts the line of one operation at the end of `line`.
+/// Appends the JSONL line of one operation to `line`.
 fn write_operation(history: &History, operation: &Operation, line: &mut String) {
     let called =
         if operation.kind == Kind::Write && operation.value.is_absent() { "del" } else { operation.kind.name() };
@@ -261,7 +268,7 @@ fn write_operation(history: &History, operation: &Operation, line: &mut String) 
     line.push('}');
 }
 
-/// A value as JSON.
+/// Appends a value as JSON.
 pub(crate) fn put_value(value: &Value, line: &mut String) {
     match value {
         Value::Absent => line.push_str("null"),
@@ -301,7 +308,7 @@ pub(crate) fn put_value(value: &Value, line: &mut String) {
     }
 }
 
-/// Is a token one in JSON too, and the same when it is read back?
+/// Returns whether a token is valid JSON that parses back to the same token.
 fn is_json(token: &str) -> bool {
     let is_number = token.starts_with(|first: char| first.is_ascii_digit() || first == '-')
         && token.ends_with(|last: char| last.is_ascii_digit())
@@ -321,7 +328,7 @@ fn put_items(items: &[Value], line: &mut String) {
     line.push(']');
 }
 
-/// One operation as a JSON object with its number, line and words.
+/// Appends one operation as a JSON object, including its ID and source line.
 pub(crate) fn put_operation(history: &History, id: OperationId, json: &mut String) {
     let operation = history.operation(id);
     let called = operation.kind.name();

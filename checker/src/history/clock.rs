@@ -1,8 +1,8 @@
-//! What the times of a record mean to a reader.
+//! The unit of a history's times, and their formatting.
 
 use super::{NEVER, Time};
 
-/// What one tick of the recorder's clock is; for display only.
+/// The unit of the recorder's clock. It affects only output, never a verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Clock {
     /// Nanoseconds.
@@ -17,7 +17,7 @@ pub enum Clock {
 }
 
 impl Clock {
-    /// The name used in files.
+    /// Returns the name used in files.
     pub fn name(self) -> &'static str {
         match self {
             Clock::Ns => "ns",
@@ -27,12 +27,12 @@ impl Clock {
         }
     }
 
-    /// The clock of that name.
+    /// Parses the name used in files.
     pub fn from_name(name: &str) -> Option<Self> {
         [Clock::Ns, Clock::Us, Clock::Ms, Clock::Ticks].into_iter().find(|clock| clock.name() == name)
     }
 
-    /// How many nanoseconds a tick is; one where nobody knows.
+    /// Returns the length of a tick in nanoseconds, or 1 if the clock has no unit.
     pub(crate) fn tick_ns(self) -> Time {
         match self {
             Clock::Ns | Clock::Ticks => 1,
@@ -41,7 +41,7 @@ impl Clock {
         }
     }
 
-    /// A time as a reader wants it: `1.640s`, or the bare number of a clock without unit.
+    /// Formats a time in seconds, such as `1.640s`, or as a bare number if the clock has no unit.
     pub fn show(self, time: Time) -> String {
         let digits = match self {
             Clock::Ns => 9,

@@ -1,45 +1,45 @@
-//! The words of a call: what was called, how it ended, at which level, and what a form means by what it leaves unsaid.
+//! Attributes of an operation (kind, outcome and consistency level), and the semantics that a history's format implies.
 
 use crate::Value;
 
-/// What was called.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// Read the key; [`super::Operation::value`] is what was seen.
+    /// Reads the key; [`super::Operation::value`] is the value returned.
     Read,
-    /// Write [`super::Operation::value`]; a delete is a write of [`Value::Absent`].
+    /// Writes [`super::Operation::value`]; a delete is a write of [`Value::Absent`].
     Write,
-    /// Write [`super::Operation::value`] if the key holds [`super::Operation::expected`].
+    /// Writes [`super::Operation::value`] if the key holds [`super::Operation::expected`].
     Cas,
-    /// Append [`super::Operation::value`] to the text the key holds.
+    /// Appends [`super::Operation::value`] to the key's text.
     Append,
-    /// Add an element to a set, or a number to a counter.
+    /// Adds an element to a set, or a number to a counter.
     Add,
-    /// Remove an element from a set.
+    /// Removes an element from a set.
     Remove,
-    /// Put an element at the end of a queue.
+    /// Adds an element at the end of a queue.
     Enqueue,
-    /// Take the element at the front of a queue; absent if it was empty.
+    /// Removes and returns the element at the front of a queue. The value is absent if the queue was empty.
     Dequeue,
-    /// Take a lock; a fenced lock answers with its token.
+    /// Acquires a lock. A fenced lock returns its token.
     Acquire,
-    /// Give a lock back.
+    /// Releases a lock.
     Release,
-    /// Take elements out of a queue until it is empty; the answer lists them.
+    /// Dequeues elements until the queue is empty, and returns them as a list.
     Drain,
-    /// A transaction. [`super::Operation::value`] is the list of its micro-operations as last told, each a list of a name, a key
-    /// and a value: `[["append", k, v], ["r", k, null]]`.
+    /// A transaction. [`super::Operation::value`] is the list of its micro-operations as last reported, each a list of
+    /// a name, a key and a value: `[["append", k, v], ["r", k, null]]`.
     Txn,
-    /// Put a message at the end of a log; the answer tells its offset.
+    /// Appends a message to a log and returns its offset.
     Send,
-    /// Read messages of a log with their offsets.
+    /// Reads messages from a log, with their offsets.
     Poll,
-    /// Ask for an id that nobody was given before.
+    /// Generates an ID that was never issued before.
     Generate,
 }
 
 impl Kind {
-    /// A bit of its own.
+    /// Returns this kind's bit in a bit set of kinds.
     pub(crate) fn bit(self) -> u32 {
         1 << self as u32
     }
@@ -62,7 +62,7 @@ impl Kind {
         Kind::Generate,
     ];
 
-    /// The name used in our own form; a write of [`Value::Absent`] is called `del` there.
+    /// Returns the name used in the native format. There, a write of [`Value::Absent`] is called `del`.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Read => "get",
@@ -83,7 +83,7 @@ impl Kind {
         }
     }
 
-    /// The call of that name, in our own form or in Jepsen's.
+    /// Parses an operation name of the native format or of Jepsen.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         Some(match name {
             b"read" => Kind::Read,
@@ -93,17 +93,17 @@ impl Kind {
         })
     }
 
-    /// Does the answer bring the value, or the part of it that matters?
+    /// Returns whether the operation's value, or an essential part of it, is known only from its result.
     pub fn learns_its_value(self) -> bool {
         match self {
             Kind::Read | Kind::Dequeue | Kind::Acquire | Kind::Drain | Kind::Poll | Kind::Generate => true,
-            // Half of each: what the call named, and what the answer added to it.
+            // The value comes partly from the invocation and partly from the result.
             Kind::Txn | Kind::Send => true,
             Kind::Write | Kind::Cas | Kind::Append | Kind::Add | Kind::Remove | Kind::Enqueue | Kind::Release => false,
         }
     }
 
-    /// Does its answer tell something of what was there?
+    /// Returns whether the result reveals something about the previous state.
     pub(crate) fn observes(self) -> bool {
         match self {
             Kind::Read | Kind::Cas | Kind::Dequeue | Kind::Drain | Kind::Acquire | Kind::Release => true,
@@ -112,39 +112,39 @@ impl Kind {
         }
     }
 
-    /// Does a call without a value make sense?
+    /// Returns whether an operation of this kind is valid without a value.
     pub fn needs_no_value(self) -> bool {
         self == Kind::Release || self.learns_its_value() && !matches!(self, Kind::Txn | Kind::Send)
     }
 }
 
-/// How a call ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Outcome {
-    /// It took effect between invocation and return.
+    /// It took effect between its invocation and its return.
     Ok,
-    /// It definitely had no effect. What a failed compare-and-set tells is [`crate::FailedCas`]'s matter.
+    /// It definitely had no effect. [`crate::FailedCas`] defines what a failed compare-and-set implies.
     Fail,
-    /// Nobody knows: it may take effect at any time after its invocation, or never.
+    /// Indeterminate: it may take effect at any time after its invocation, or never.
     Unknown,
 }
 
-/// What a failed compare-and-set tells.
+/// How a failed compare-and-set is interpreted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FailedCas {
-    /// At some moment of its interval the key held another value than the expected one.
+    /// At some point in its interval, the key held a value other than the expected one.
     #[default]
     Mismatch,
-    /// It never happened and tells nothing: Jepsen's `:fail`.
+    /// It never happened and implies nothing, like Jepsen's `:fail`.
     Never,
 }
 
-/// What the form of a record means by what it leaves unsaid.
+/// The semantics that a history's format implies without stating them in each operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meaning {
-    /// What keys hold at first.
+    /// The initial value of every key.
     pub init: Value,
-    /// What a failed compare-and-set tells.
+    /// How a failed compare-and-set is interpreted.
     pub failed_cas: FailedCas,
 }
 
@@ -154,11 +154,11 @@ impl Default for Meaning {
     }
 }
 
-/// The level an operation asked for.
+/// The consistency level that an operation requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum Level {
-    /// The recorder did not say: judged as strict.
+    /// No level was recorded. The operation is checked as linearizable.
     #[default]
     Unspecified,
     One,
@@ -172,7 +172,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// May a read at this level see an old value by design? Such reads are not held to linearizability.
+    /// Returns whether a read at this level may be stale by design. Such reads are not checked for linearizability.
     pub fn is_eventual(self) -> bool {
         match self {
             Level::One | Level::Two | Level::LocalOne | Level::LocalQuorum => true,
@@ -180,7 +180,7 @@ impl Level {
         }
     }
 
-    /// The name used in files.
+    /// Returns the name used in files.
     pub fn name(self) -> &'static str {
         match self {
             Level::Unspecified => "",
@@ -195,7 +195,7 @@ impl Level {
         }
     }
 
-    /// The level of that name.
+    /// Parses the name used in files, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         const ALL: [Level; 9] = [
             Level::Unspecified,

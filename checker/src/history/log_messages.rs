@@ -1,12 +1,12 @@
-//! Messages of logs, as sends and polls tell of them.
+//! Parses the log messages that send and poll operations report (the Kafka workload).
 
 use crate::Value;
 use crate::history::Kind;
 
-/// Which log; none where the key names it.
+/// The name of a log, or `None` if the key identifies it.
 pub(crate) type Log<'a> = Option<&'a Value>;
 
-/// One message as a call tells of it.
+/// One log message, as reported by a send or a poll.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Told<'a> {
     pub(crate) log: Log<'a>,
@@ -14,7 +14,7 @@ pub(crate) struct Told<'a> {
     pub(crate) message: &'a Value,
 }
 
-/// A micro-operation by its name: `:send` or `send`.
+/// Returns whether `value` is the micro-operation name `name`, as a keyword (`:send`) or a string (`send`).
 fn is_named(value: &Value, name: &str) -> bool {
     match value {
         Value::Token(token) => token.trim_start_matches(':') == name,
@@ -29,8 +29,10 @@ fn pair(value: &Value) -> Option<(&Value, &Value)> {
     }
 }
 
-/// The messages that a send or a poll tells of: `[[:send log [offset message]]]`, `[[:poll {log [[offset message]]}]]`, or
-/// in our own form the message with its offset as version, and the list of pairs.
+/// Returns the messages that a send or a poll reports, or `None` if the value is malformed.
+///
+/// Jepsen's forms are `[[:send log [offset message]]]` and `[[:poll {log [[offset message]]}]]`. In the native form, a
+/// send has the message as its value and the offset as its version, and a poll has a list of offset and message pairs.
 pub(crate) fn told<'a>(kind: Kind, value: &'a Value, version: Option<&Value>) -> Option<Vec<Told<'a>>> {
     let own = || match kind {
         Kind::Send => {

@@ -1,8 +1,8 @@
-//! What transactions are made of.
+//! Micro-operations: the steps of a transaction.
 
 use crate::Value;
 
-/// What a micro-operation does to its key.
+/// The kind of a micro-operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Micro {
     Append,
@@ -10,7 +10,7 @@ pub(crate) enum Micro {
     Read,
 }
 
-/// A micro-operation as it is told: what it does, its key and its value. `None` where it is none.
+/// Parses a micro-operation into its kind, key and value. Returns `None` if `step` is not a micro-operation.
 pub(crate) fn micro(told: &Value) -> Option<(Micro, &Value, &Value)> {
     let Value::List(parts) = told else { return None };
     let (name, key, value) = match parts.as_slice() {

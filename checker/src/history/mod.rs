@@ -1,9 +1,9 @@
-//! Histories: who called what, on which key, in which closed interval, and how it ended.
+//! Histories: for each operation, its client, key, closed time interval and outcome.
 //!
-//! A history is a list of operations and nothing else; nothing here knows how to judge. Times are integers of one
-//! clock, in any unit. Intervals are *closed*: a call that ends at 5 and one that starts at 5 may have overlapped,
-//! since a clock may return the same value twice. An operation whose outcome is unknown has no end
-//! ([`NEVER`]): it may take effect at any later time, or not at all.
+//! A history is only a list of operations; this module contains no checking logic. Times are integers from one clock,
+//! in any unit. Intervals are *closed*: an operation that ends at 5 and one that starts at 5 may have overlapped,
+//! because a clock may return the same value twice. An operation with an unknown outcome has no end ([`NEVER`]): it may
+//! take effect at any later time, or not at all.
 
 mod clock;
 mod kind;
@@ -19,27 +19,27 @@ pub(crate) use micro::{Micro, micro};
 pub use names::Names;
 pub use operation::Operation;
 
-/// A point in time, in whatever unit the recorder used. Negative times are allowed.
+/// A point in time, in the recorder's unit. Negative times are allowed.
 pub type Time = i64;
 
-/// The end of an operation that has none.
+/// The end time of an operation that never returned.
 pub const NEVER: Time = Time::MAX;
 
-/// The earliest time an operation may carry; what lies before belongs to the initial value.
+/// The earliest time that an operation may have. Earlier times are reserved for the initial value.
 pub const TIME_MIN: Time = Time::MIN + 1;
 
-/// Position of an operation in its [`History`].
+/// Index of an operation in its [`History`].
 pub type OperationId = u32;
 
-/// A client (a session, a process), numbered in order of appearance.
+/// A client (a session or process), numbered in order of first appearance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(pub u32);
 
-/// A key, numbered in order of appearance.
+/// A key, numbered in order of first appearance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyId(pub u32);
 
-/// Recorded operations, in the order of the record.
+/// A list of operations, in the order in which they were recorded.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     clock: Clock,
@@ -47,51 +47,51 @@ pub struct History {
     clients: Names,
     keys: Names,
     meaning: Meaning,
-    /// One bit for each kind of call that was ever pushed.
+    /// Bit set of the operation kinds that were ever pushed.
     kinds: u32,
 }
 
 impl History {
-    /// A history without operations.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The clock its times were read from.
+    /// Returns the unit of the history's times.
     pub fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Says which clock its times were read from.
+    /// Sets the unit of the history's times.
     pub fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
     }
 
-    /// What its form means by what it leaves unsaid.
+    /// Returns the semantics that the history's format implies: the initial value and the meaning of failed swaps.
     pub fn meaning(&self) -> &Meaning {
         &self.meaning
     }
 
-    /// Says what its form means by what it leaves unsaid.
+    /// Sets the semantics that the history's format implies.
     pub fn set_meaning(&mut self, meaning: Meaning) {
         self.meaning = meaning;
     }
 
-    /// The client of that name.
+    /// Returns the ID of the client called `name`, registering it if it is new.
     pub fn client(&mut self, name: &str) -> ClientId {
         ClientId(self.clients.number(name))
     }
 
-    /// The key of that name.
+    /// Returns the ID of the key called `name`, registering it if it is new.
     pub fn key(&mut self, name: &str) -> KeyId {
         KeyId(self.keys.number(name))
     }
 
-    /// Adds an operation.
+    /// Appends an operation and returns its ID.
     ///
     /// # Panics
-    /// If it returns before it was invoked, or its times are outside `TIME_MIN..NEVER`: a recorder that does this is
-    /// wrong. Readers of files check first and report the line.
+    /// If the operation returns before it was invoked, or its times are outside `TIME_MIN..NEVER`. That is a bug in the
+    /// recorder. The file parsers check this first and report the line.
     pub fn push(&mut self, operation: Operation) -> OperationId {
         assert!(operation.invoke <= operation.ret, "an operation cannot return before it was invoked");
         assert!(operation.invoke >= TIME_MIN && operation.invoke < NEVER);
@@ -101,52 +101,52 @@ impl History {
         id
     }
 
-    /// All operations, in the order of the record.
+    /// Returns all operations, in recorded order.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// Was such a call made on any key? A part of a history answers for the whole.
+    /// Returns whether any key has an operation of this kind. For a subset, the answer is that of the whole history.
     pub(crate) fn calls(&self, kind: Kind) -> bool {
         self.kinds & kind.bit() != 0
     }
 
-    /// One operation.
+    /// Returns the operation with this ID.
     pub fn operation(&self, id: OperationId) -> &Operation {
         &self.operations[id as usize]
     }
 
-    /// How many operations there are.
+    /// Returns the number of operations.
     pub fn len(&self) -> usize {
         self.operations.len()
     }
 
-    /// Is there no operation?
+    /// Returns whether the history has no operations.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// The keys that occur.
+    /// Returns the names of the keys.
     pub fn keys(&self) -> &Names {
         &self.keys
     }
 
-    /// The clients that occur.
+    /// Returns the names of the clients.
     pub fn clients(&self) -> &Names {
         &self.clients
     }
 
-    /// The name of a key.
+    /// Returns the name of a key.
     pub fn key_name(&self, key: KeyId) -> &str {
         self.keys.name(key.0)
     }
 
-    /// The name of a client.
+    /// Returns the name of a client.
     pub fn client_name(&self, client: ClientId) -> &str {
         self.clients.name(client.0)
     }
 
-    /// The operations of each key, in the order of the record.
+    /// Groups the operations by key, keeping their recorded order.
     pub fn by_key(&self) -> ByKey {
         let mut starts = vec![0usize; self.keys.len() + 1];
         for operation in &self.operations {
@@ -169,7 +169,7 @@ impl History {
         &mut self.operations
     }
 
-    /// A history of some of the operations, with the same clients and keys.
+    /// Returns a history of only the given operations, with the same clients and keys.
     #[must_use]
     pub fn subset(&self, operations: &[OperationId]) -> History {
         let operations = operations.iter().map(|id| self.operation(*id).clone()).collect();
@@ -192,13 +192,13 @@ pub struct ByKey {
 }
 
 impl ByKey {
-    /// The operations of one key.
+    /// Returns the operations of one key.
     pub fn of(&self, key: KeyId) -> &[OperationId] {
         let key = key.0 as usize;
         &self.order[self.starts[key]..self.starts[key + 1]]
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub fn keys(&self) -> usize {
         self.starts.len() - 1
     }

@@ -1,29 +1,29 @@
-//! Names, numbered in order of appearance.
+//! Interning of client and key names.
 
 use crate::history::value::{FastMap, Short};
 
-/// A list of names, numbered in order of appearance.
+/// An interning table: names are numbered in order of first appearance.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     names: Vec<Box<str>>,
-    /// Most names fit in place and are compared without a look behind a pointer.
+    /// Most names fit inline, so they are compared without following a pointer.
     short: FastMap<Short, u32>,
     long: FastMap<Box<str>, u32>,
-    /// Names come in runs, and many histories have one key only.
+    /// Cache of the last lookup. Names tend to repeat, and many histories have only one key.
     last: Option<(Short, u32)>,
-    /// What all this takes, about.
+    /// Approximate memory use.
     bytes: usize,
 }
 
 impl Names {
-    /// The number of a name, given out at its first appearance.
+    /// Returns the number of `name`, assigning the next one if it is new.
     pub fn number(&mut self, name: &str) -> u32 {
         if let Some(number) = self.known(name.as_bytes()) {
             return number;
         }
         let number = u32::try_from(self.names.len()).expect("fewer than 2^32 names");
         self.names.push(name.into());
-        // A list entry, a table entry and its spare room, two small allocations.
+        // One list entry, one table entry with its spare capacity, and two small allocations.
         const NAME_BYTES: usize = 160;
         self.bytes += NAME_BYTES + name.len() * 2;
         match Short::new(name.as_bytes()) {
@@ -33,7 +33,7 @@ impl Names {
         number
     }
 
-    /// The number of a name that has appeared, which need not be checked for being a text again.
+    /// Returns the number of a known name. It takes bytes, so that a short name needs no repeated UTF-8 validation.
     #[inline]
     pub(crate) fn known(&mut self, name: &[u8]) -> Option<u32> {
         let Some(short) = Short::new(name) else { return self.find(std::str::from_utf8(name).ok()?) };
@@ -51,7 +51,7 @@ impl Names {
         self.bytes
     }
 
-    /// The number of a name that has appeared.
+    /// Returns the number of `name` if it is known.
     pub fn find(&self, name: &str) -> Option<u32> {
         match Short::new(name.as_bytes()) {
             Some(short) => self.short.get(&short).copied(),
@@ -59,17 +59,17 @@ impl Names {
         }
     }
 
-    /// The name of a number, or `?`.
+    /// Returns the name with this number, or `?` if there is none.
     pub fn name(&self, number: u32) -> &str {
         self.names.get(number as usize).map_or("?", |name| name)
     }
 
-    /// How many names there are.
+    /// Returns the number of names.
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Is there no name yet?
+    /// Returns whether there are no names.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }

@@ -1,10 +1,10 @@
-//! One call and what became of it.
+//! A single operation of a history.
 
 use super::{ClientId, KeyId, Kind, Level, NEVER, Outcome, Time};
 use crate::Value;
 use std::sync::Arc;
 
-/// What few operations carry, kept apart so that the many stay small.
+/// Rarely used fields, boxed so that most operations stay small.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct More {
     expected: Value,
@@ -23,34 +23,34 @@ impl More {
 
 const NO_MORE: More = More { expected: Value::Absent, seen: None, version: None, error: None };
 
-/// One call and what became of it.
+/// One operation, with its time interval and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Who called.
+    /// The client that invoked it.
     pub client: ClientId,
-    /// On which key.
+    /// The key that it operates on.
     pub key: KeyId,
-    /// Line of the file it came from, counted from 1; 0 if from no file.
+    /// The 1-based line in the source file, or 0 if it did not come from a file.
     pub line: u32,
-    /// What was called.
+    /// The kind of operation.
     pub kind: Kind,
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
-    /// The level it asked for.
+    /// The requested consistency level.
     pub level: Level,
-    /// Does the record mark it as one of the last, made after everything was over?
+    /// Whether the history marks it as a final operation, invoked after the workload ended.
     pub is_final: bool,
-    /// What was read, written, appended, added; for a compare-and-set the new value.
+    /// The value that was read, written, appended or added. For a compare-and-set, the new value.
     pub value: Value,
-    /// When it was called.
+    /// The time of the invocation.
     pub invoke: Time,
-    /// When its answer came; [`NEVER`] if none came.
+    /// The time of the return, or [`NEVER`] if it did not return.
     pub ret: Time,
     more: Option<Box<More>>,
 }
 
 impl Operation {
-    /// An operation that returned ok; set other outcomes with [`Operation::unknown`] and [`Operation::failed`].
+    /// Creates a successful operation. Set another outcome with [`Operation::unknown`] or [`Operation::failed`].
     pub fn new(client: ClientId, key: KeyId, kind: Kind, value: Value, invoke: Time, ret: Time) -> Self {
         Operation {
             client,
@@ -67,14 +67,15 @@ impl Operation {
         }
     }
 
-    /// A compare-and-set that swapped.
+    /// Creates a successful compare-and-set.
     pub fn cas(client: ClientId, key: KeyId, expected: Value, new: Value, invoke: Time, ret: Time) -> Self {
         let mut operation = Operation::new(client, key, Kind::Cas, new, invoke, ret);
         operation.more_mut().expected = expected;
         operation
     }
 
-    /// The same call with an unknown outcome: the time its client gave up is not its end.
+    /// Marks the outcome as unknown. The operation then has no end, because it may take effect after its client gave
+    /// up.
     #[must_use]
     pub fn unknown(mut self) -> Self {
         self.outcome = Outcome::Unknown;
@@ -82,61 +83,61 @@ impl Operation {
         self
     }
 
-    /// The same call, definitely without effect.
+    /// Marks the operation as having definitely had no effect.
     #[must_use]
     pub fn failed(mut self) -> Self {
         self.outcome = Outcome::Fail;
         self
     }
 
-    /// The same call, asked at a level.
+    /// Sets the requested consistency level.
     #[must_use]
     pub fn at_level(mut self, level: Level) -> Self {
         self.level = level;
         self
     }
 
-    /// The same call with the version (or write id) its answer carried.
+    /// Sets the version (or write ID) that the result carried.
     #[must_use]
     pub fn with_version(mut self, version: Value) -> Self {
         self.more_mut().version = Some(version);
         self
     }
 
-    /// A failed compare-and-set that said which value it found instead.
+    /// Sets the value that a failed compare-and-set found instead of the expected one.
     #[must_use]
     pub fn having_seen(mut self, seen: Value) -> Self {
         self.more_mut().seen = Some(seen);
         self
     }
 
-    /// The value a compare-and-set expects; absent for every other call.
+    /// Returns the value that a compare-and-set expects. It is absent for other operations.
     pub fn expected(&self) -> &Value {
         &self.more().expected
     }
 
-    /// The value that made a compare-and-set fail, where the source tells.
+    /// Returns the value that made a compare-and-set fail, if it was recorded.
     pub fn seen(&self) -> Option<&Value> {
         self.more().seen.as_ref()
     }
 
-    /// The version the answer carried: for a write its own, for a read the one it saw.
+    /// Returns the version in the result: a write's own version, or the version that a read observed.
     pub fn version(&self) -> Option<&Value> {
         self.more().version.as_ref()
     }
 
-    /// Why it did not succeed, in the record's own word (`:timeout`, `empty`), where the source tells.
+    /// Returns the error as the history states it (`:timeout`, `empty`), if one was recorded.
     pub fn error(&self) -> Option<&str> {
         self.more().error.as_ref().map(|error| error.as_str())
     }
 
-    /// Does a failed compare-and-set say, or leave open, that it found another value? Any other word for what went wrong
-    /// means that it never happened.
+    /// Returns whether a failed compare-and-set implies a value mismatch: its error names one, or it has no error. Any
+    /// other error means that it never happened.
     pub fn tells_mismatch(&self) -> bool {
         self.error().is_none_or(is_mismatch)
     }
 
-    /// When it must have taken effect at the latest: its return if it is ok or failed, else [`NEVER`].
+    /// Returns the latest time at which it can take effect: its return if it succeeded or failed, otherwise [`NEVER`].
     pub fn end(&self) -> Time {
         match self.outcome {
             Outcome::Ok | Outcome::Fail => self.ret,
@@ -144,7 +145,7 @@ impl Operation {
         }
     }
 
-    /// What lies behind its pointers, about.
+    /// Returns the approximate heap size of the operation in bytes.
     #[inline]
     pub(crate) fn bytes_behind(&self) -> usize {
         self.value.bytes_behind() + self.more.as_ref().map_or(0, |more| more.bytes())
@@ -177,7 +178,7 @@ impl Operation {
     }
 }
 
-/// Words for "the value was another one", of whatever case, with whatever between their parts and behind them.
+/// Error prefixes that mean a value mismatch. They are matched as whole words, ignoring case and punctuation.
 const MISMATCHES: [&str; 5] = ["mismatch", "cas mismatch", "value mismatch", "precondition failed", "compare failed"];
 
 fn is_mismatch(error: &str) -> bool {

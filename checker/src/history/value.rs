@@ -1,8 +1,8 @@
-//! Values as histories show them: compared for equality, never interpreted.
+//! Values in a history. They are compared for equality and never interpreted.
 //!
-//! Sixteen bytes each, so that ten million operations fit in memory: integers and texts up to fourteen bytes lie
-//! inside the value, longer ones behind a shared pointer. Null, `0` and `""` are three different values, and so are
-//! the number `1` and the text `"1"`.
+//! A value is 16 bytes, so that ten million operations fit in memory: integers and strings of up to 14 bytes are stored
+//! inline, and longer ones behind a shared pointer. Null, `0` and `""` are distinct values, as are the number `1` and
+//! the string `"1"`.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 const SHORT_BYTES_MAX: usize = 14;
 
-/// A text of at most fourteen bytes, held in place.
+/// A string of at most 14 bytes, stored inline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Short {
     len: u8,
@@ -20,7 +20,7 @@ pub struct Short {
 }
 
 impl Short {
-    /// The text held in place, if it is short enough.
+    /// Returns an inline string, or `None` if `text` is too long.
     #[inline]
     pub(crate) fn new(text: &[u8]) -> Option<Self> {
         let mut short = Short { len: text.len() as u8, bytes: [0; SHORT_BYTES_MAX] };
@@ -28,44 +28,45 @@ impl Short {
         Some(short)
     }
 
-    /// The bytes of the text.
+    /// Returns the bytes of the string.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.len)]
     }
 }
 
-/// What an operation wrote, read, expected or saw.
+/// A value that an operation wrote, read, expected or observed.
 #[derive(Clone, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// Nothing is stored: a miss, a tombstone, null.
+    /// No value is stored: a miss, a tombstone or null.
     Absent,
-    /// A read that did not say what it saw; it constrains nothing.
+    /// The result of a read that did not report its value. It imposes no constraint.
     Any,
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A text or byte string of at most fourteen bytes.
+    /// A text or byte string of at most 14 bytes.
     Short(Short),
     /// A longer text or byte string.
     Long(Arc<Vec<u8>>),
-    /// `len` times the same byte: large values that recorders write in short form.
+    /// One byte repeated `len` times. Recorders use this compact form for large values.
     Fill {
         /// The repeated byte.
         byte: u8,
-        /// How often, in bytes.
+        /// The length in bytes.
         len: u32,
     },
-    /// A token of the source format that is neither text nor integer (`true`, `1.5`, `:keyword`).
+    /// A token of the source format that is neither a string nor an integer (`true`, `1.5`, `:keyword`).
     Token(Arc<String>),
-    /// A collection in its order: a tuple, the elements of a read.
+    /// An ordered collection, such as a tuple or the elements that a read returned.
     List(Arc<Vec<Value>>),
-    /// A collection without order, each element once: sorted, so that equal sets are equal lists. See [`Value::set`].
+    /// An unordered collection of distinct elements. They are sorted, so that equal sets compare equal. See
+    /// [`Value::set`].
     Set(Arc<Vec<Value>>),
-    /// Names and what stands under them, sorted by name. See [`Value::map`].
+    /// Key-value pairs, sorted by key. See [`Value::map`].
     Map(Arc<Vec<(Value, Value)>>),
 }
 
 impl Value {
-    /// A text or byte string.
+    /// Creates a text or byte string.
     pub fn bytes(bytes: &[u8]) -> Self {
         match Short::new(bytes) {
             Some(short) => Value::Short(short),
@@ -73,38 +74,38 @@ impl Value {
         }
     }
 
-    /// A text.
+    /// Creates a text string.
     pub fn text(text: &str) -> Self {
         Self::bytes(text.as_bytes())
     }
 
-    /// A collection in its order.
+    /// Creates a list.
     pub fn list(mut items: Vec<Value>) -> Self {
-        // It will not grow any more, and a history may hold millions of them.
+        // The list never grows again, and a history may hold millions of lists.
         items.shrink_to_fit();
         Value::List(Arc::new(items))
     }
 
-    /// A set of these elements; `None` if one of them is there twice.
+    /// Creates a set. Returns `None` if an element occurs twice.
     pub fn set(mut items: Vec<Value>) -> Option<Self> {
         items.sort_unstable();
         let distinct = items.windows(2).all(|pair| pair[0] != pair[1]);
         distinct.then(|| Value::Set(Arc::new(items)))
     }
 
-    /// A map of these entries; `None` if a name is there twice.
+    /// Creates a map. Returns `None` if a key occurs twice.
     pub fn map(mut entries: Vec<(Value, Value)>) -> Option<Self> {
         entries.sort_unstable();
         let distinct = entries.windows(2).all(|pair| pair[0].0 != pair[1].0);
         distinct.then(|| Value::Map(Arc::new(entries)))
     }
 
-    /// A token of the source format.
+    /// Creates a token of the source format.
     pub fn token(token: &str) -> Self {
         Value::Token(Arc::new(token.to_string()))
     }
 
-    /// The elements, where the value is a list or a set.
+    /// Returns the elements if the value is a list or a set.
     pub fn items(&self) -> Option<&[Value]> {
         match self {
             Value::List(items) | Value::Set(items) => Some(items),
@@ -112,7 +113,7 @@ impl Value {
         }
     }
 
-    /// The number, where the value is an integer, however large.
+    /// Returns the number if the value is an integer, including one too large for `i64`.
     pub fn as_integer(&self) -> Option<i128> {
         match self {
             Value::Int(number) => Some(i128::from(*number)),
@@ -121,12 +122,12 @@ impl Value {
         }
     }
 
-    /// The value of an integer, however large.
+    /// Creates an integer value. A number too large for `i64` is stored as a token.
     pub fn integer(number: i128) -> Self {
         i64::try_from(number).map_or_else(|_| Value::token(&number.to_string()), Value::Int)
     }
 
-    /// The bytes, where the value is a text or byte string.
+    /// Returns the bytes if the value is a text or byte string.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Value::Short(short) => Some(short.as_bytes()),
@@ -152,10 +153,10 @@ impl Value {
         }
     }
 
-    /// What lies behind its pointer, about.
+    /// Returns the approximate heap size of the value in bytes.
     #[inline]
     pub(crate) fn bytes_behind(&self) -> usize {
-        // Two counters, the length and the place of what follows, and what the allocator adds to both parts.
+        // Two reference counts, the buffer's length and pointer, and the allocator's overhead for both allocations.
         const SHARED_BYTES: usize = 64;
         match self {
             Value::Absent | Value::Any | Value::Int(_) | Value::Short(_) | Value::Fill { .. } => 0,
@@ -171,13 +172,13 @@ impl Value {
         }
     }
 
-    /// Is nothing stored?
+    /// Returns whether the value is [`Value::Absent`].
     pub fn is_absent(&self) -> bool {
         matches!(self, Value::Absent)
     }
 }
 
-/// The common variants at once: comparing values is the hot path of every judge, as is hashing them.
+/// Has a fast path for the common variants, because comparing and hashing values is the hot path of every checker.
 impl PartialEq for Value {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
@@ -189,7 +190,7 @@ impl PartialEq for Value {
     }
 }
 
-/// Two words for the common variants.
+/// Hashes at most two machine words for the common variants.
 impl Hash for Value {
     #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -219,13 +220,13 @@ impl Hash for Short {
     }
 }
 
-/// Folded multiplication: a few cycles a word, good enough for tables that hold what a recorder wrote.
+/// A folded-multiplication hasher. It takes a few cycles per word, and its quality is sufficient for recorded values.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Folded(u64);
 
-/// A map keyed by values or small numbers.
+/// A hash map with a fast hasher, for keys that are values or small integers.
 pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<Folded>>;
-/// A set of values or small numbers.
+/// A hash set with a fast hasher, for values or small integers.
 pub(crate) type FastSet<K> = HashSet<K, BuildHasherDefault<Folded>>;
 
 impl Hasher for Folded {
@@ -260,7 +261,8 @@ impl Hasher for Folded {
     }
 }
 
-/// A decimal number without the zeros that tell nothing, so that `1.50` and `1.5` are one value; other tokens as they are.
+/// Normalizes a decimal number by removing trailing zeros, so that `1.50` equals `1.5`. Other tokens are returned
+/// unchanged.
 pub(crate) fn plain_decimal(token: &str) -> Cow<'_, str> {
     let is_number = |text: &str| text.bytes().next().is_some_and(|byte| byte.is_ascii_digit() || byte == b'-');
     let (digits, suffix) = match token.strip_suffix('M') {
@@ -300,7 +302,7 @@ impl From<i64> for Value {
     }
 }
 
-/// Readable and bounded: long texts are cut, bytes that are not text are shown in hex.
+/// Formats the value with a bounded length: long strings are truncated, and non-UTF-8 bytes are shown in hex.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_BYTES_MAX: usize = 32;

@@ -1,9 +1,9 @@
-//! One order that respects each client's own, for any object: a search within the budget.
+//! Sequential consistency for any data type, by budgeted search for a total order that respects program order.
 //!
-//! NP-complete in general, so what is promised is a budget and `unknown` when it ends. Depth first with a memory of what
-//! was tried: how far each client has gone, which calls of unknown outcome were used, what each key holds. Calls that only
-//! look are taken as soon as they are legal, which is never worse. Of calls of unknown outcome that are alike, only the
-//! first is tried.
+//! The problem is NP-complete in general, so the result is `unknown` if the budget runs out. The search is depth-first
+//! and memoizes visited states: each client's position, the unknown-outcome calls used, and the state of each key.
+//! Read-only calls are applied as soon as they are legal, which never loses a solution. Of identical unknown-outcome
+//! calls, only the first is tried.
 
 use super::{Broken, STATES_MAX, Unjudged};
 use crate::explain::describe;
@@ -14,17 +14,17 @@ use crate::model::rules::Rules;
 use crate::model::{self, AnyModel, Model};
 use crate::options::Options;
 
-/// One call, and what must have been taken before it.
+/// One call to be ordered.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     id: OperationId,
-    /// Which of the keys that are judged.
+    /// Index into the list of keys being checked.
     key: u32,
     op: u32,
     pure: bool,
 }
 
-/// A call of unknown outcome: it may be taken once its client has gone so far.
+/// A call with an unknown outcome. It may be applied once its client has applied `after` calls.
 #[derive(Clone, Copy, Debug)]
 struct Optional {
     step: Step,
@@ -39,7 +39,7 @@ struct Search<'a> {
     optional: Vec<Optional>,
 }
 
-/// Where a search stands: how far each client has gone, which optional calls were used, what each key holds.
+/// A search state: each client's position, the optional calls used, and the state of each key.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Place {
     next: Vec<u32>,
@@ -49,12 +49,12 @@ struct Place {
 
 impl Place {
     fn bytes(&self) -> usize {
-        // Twice: once in the memory, once where it waits; with what the lists themselves take.
+        // Counted twice, for the visited set and the stack, including the overhead of the vectors.
         2 * (size_of::<Place>() + self.next.len() * 4 + self.used.len() * 8 + self.held.len() * 4 + 64)
     }
 }
 
-/// An order that respects each client's own, over the operations of these keys.
+/// Searches for a total order of the operations on `keys` that respects each client's program order.
 pub(crate) fn judge(
     history: &History,
     options: &Options,
@@ -75,14 +75,14 @@ impl<'a> Search<'a> {
             let ids = by_key.of(*key);
             let kind = options.model.resolved(history, ids);
             let (model, calls) = model::compile(history, ids, &rules, kind)
-                .map_err(|_| Unjudged::Unknown("a call that the model does not know"))?;
+                .map_err(|_| Unjudged::Unknown("the model does not support one of the operations"))?;
             search.models.push(model);
             let key = number as u32;
             steps.extend(calls.iter().map(|call| Step { id: call.id, key, op: call.op, pure: call.pure }));
         }
         steps.sort_by_key(|step| {
             let operation = history.operation(step.id);
-            // At one time, what may have happened at any later one begins before what is over.
+            // At equal invocation times, operations with an unknown outcome sort before completed ones.
             (operation.invoke, operation.outcome != Outcome::Unknown, operation.end(), step.id)
         });
         search.sessions = vec![Vec::new(); history.clients().len()];
@@ -92,7 +92,7 @@ impl<'a> Search<'a> {
             let client = operation.client.0;
             let session = &mut search.sessions[client as usize];
             if operation.invoke < ended[client as usize] {
-                return Err(Unjudged::Unknown("a client had two operations open at once"));
+                return Err(Unjudged::Unknown("a client had two concurrent operations"));
             }
             if operation.outcome == Outcome::Unknown {
                 search.optional.push(Optional { step, client, after: session.len() as u32 });
@@ -116,7 +116,7 @@ impl<'a> Search<'a> {
         let mut seen: FastSet<Place> = FastSet::default();
         let mut farthest = (0, place.clone());
         let (mut states, mut bytes) = (0u64, 0usize);
-        // What waits, each with how long the order was before it and what it begins with.
+        // Pending states, each with the length of the order before it and the operation that leads to it.
         let mut stack: Vec<(usize, OperationId, Place)> = Vec::new();
         loop {
             let required = place.next.iter().map(|next| *next as usize).sum::<usize>();
@@ -129,7 +129,7 @@ impl<'a> Search<'a> {
             states += 1;
             let held = bytes + stack.len() * place.bytes() + self.models.iter().map(Model::bytes).sum::<usize>();
             if states > STATES_MAX || clock.ended(states, held).is_some() {
-                return Err(Unjudged::Unknown("the budget ended"));
+                return Err(Unjudged::Unknown("the budget ran out"));
             }
             if !seen.contains(&place) {
                 bytes += place.bytes();
@@ -146,7 +146,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Everything that may come next; what was called first is tried first, what may never have happened last.
+    /// Pushes every successor state. Earlier invocations are tried first, and optional calls last.
     fn push_choices(&mut self, place: &Place, len: usize, stack: &mut Vec<(usize, OperationId, Place)>) {
         let mut alike: FastSet<(u32, u32)> = FastSet::default();
         for number in 0..self.optional.len() {
@@ -196,7 +196,9 @@ impl<'a> Search<'a> {
         let stuck = self.sessions.iter().zip(&place.next).filter_map(|(session, next)| session.get(*next as usize));
         let operations: Vec<OperationId> = stuck.map(|step| step.id).take(NAMED_MAX).collect();
         let first = operations.first().map(|id| describe(self.history, *id)).unwrap_or_default();
-        let words = format!("no one order fits every client's own; the farthest got stuck before: {first}");
+        let words = format!(
+            "no total order respects every client's program order; the longest attempt stopped before: {first}"
+        );
         Broken { words, operations }
     }
 }

@@ -1,12 +1,13 @@
-//! Causal consistency, and causal convergence.
+//! Causal consistency (CC) and causal convergence (CCv).
 //!
-//! Causal (CC): the causal order has no cycle, no answer shows the initial value although a write of the key came
-//! causally before it, and none shows a write that another one, causally between them, had replaced. Convergence (CCv)
-//! asks also that all can agree on one order of the writes of each key: a write seen by the client of an answer must
-//! come before the write that the answer shows, and these demands together with causality have no cycle.
+//! CC requires that the causal order is acyclic, that no read returns the initial value when a write of the key
+//! causally precedes it, and that no read returns a write overwritten by another that lies causally between them.
 //!
-//! Source: Bouajjani, Enea, Guerraoui, Hamza, *On verifying causal consistency* (POPL 2017), bad patterns CyclicCO,
-//! WriteCOInitRead, WriteCORead, CyclicCF.
+//! CCv also requires a single order of each key's writes: a write that causally precedes a read must be ordered before
+//! the write that the read returns, and these constraints together with causality must be acyclic.
+//!
+//! See Bouajjani, Enea, Guerraoui and Hamza, *On verifying causal consistency* (POPL 2017), bad patterns CyclicCO,
+//! WriteCOInitRead, WriteCORead and CyclicCF.
 
 use super::Broken;
 use super::relation::Relation;
@@ -15,10 +16,10 @@ use crate::history::value::{FastMap, FastSet};
 use crate::model::read_groups::NONE;
 use crate::options::Options;
 
-/// Judges CC.
+/// Checks causal consistency.
 pub(crate) fn causal(relation: &Relation<'_>) -> Result<(), Broken> {
     if let Some(cycle) = &relation.cycle {
-        return Err(relation.broken("these each came causally before the next, in a circle".to_string(), cycle));
+        return Err(relation.broken("these operations form a causal cycle".to_string(), cycle));
     }
     for node in 0..relation.nodes.len() as Node {
         let reads = relation.reads(node);
@@ -28,7 +29,7 @@ pub(crate) fn causal(relation: &Relation<'_>) -> Result<(), Broken> {
         for write in missing(relation, node) {
             let Some(shown) = reads.iter().find(|read| relation.is_before(**read, write)) else { continue };
             let words = format!(
-                "{}, but {} came causally before it and after {}",
+                "{}, but {} causally precedes it and follows {}",
                 relation.show(node),
                 relation.show(write),
                 relation.show(*shown)
@@ -37,7 +38,7 @@ pub(crate) fn causal(relation: &Relation<'_>) -> Result<(), Broken> {
         }
         if let Some((earlier, later)) = reversed(relation, node) {
             let words = format!(
-                "{}, but {} came causally before {}",
+                "{}, but {} causally precedes {}",
                 relation.show(node),
                 relation.show(later),
                 relation.show(earlier)
@@ -48,11 +49,11 @@ pub(crate) fn causal(relation: &Relation<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Two writes that a text shows in one order, although causality has them in the other.
+/// Returns two appends that a read has in the opposite of their causal order, if any.
 fn reversed(relation: &Relation<'_>, node: Node) -> Option<(Node, Node)> {
     relation.shows[node as usize]?;
     let parts = relation.parts.get(&node)?;
-    // Of what stands further behind, the first of each session: the others came after it.
+    // Among the appends further right, each session's earliest suffices: its others follow it causally.
     let mut behind: FastMap<u32, Node> = FastMap::default();
     for part in parts.iter().rev().copied().filter(|part| *part != NONE) {
         if let Some(later) = behind.values().find(|later| relation.is_before(**later, part)) {
@@ -66,12 +67,12 @@ fn reversed(relation: &Relation<'_>, node: Node) -> Option<(Node, Node)> {
     None
 }
 
-/// Writes of the key that came causally before an answer which does not show them. Where writes replace each other the
-/// last of a session stands for the earlier ones.
+/// Returns the writes of the key that causally precede a read but are not reflected in it. If writes overwrite each
+/// other, each session's last write represents its earlier ones.
 fn missing(relation: &Relation<'_>, node: Node) -> Vec<Node> {
     let reads = relation.reads(node);
     let key = relation.key[node as usize];
-    // A compare-and-set does not see itself.
+    // A compare-and-set does not observe its own write.
     let (own, index) = (relation.session[node as usize], relation.index[node as usize]);
     let until = |session: u32| if session == own { index - 1 } else { relation.seen(node, session) };
     if relation.parts.contains_key(&node) {
@@ -82,10 +83,10 @@ fn missing(relation: &Relation<'_>, node: Node) -> Vec<Node> {
     }
 }
 
-/// What one demand costs while they are sorted: itself, room to grow, its place in the table of targets.
+/// Memory per ordering constraint during the topological sort: the edge, spare capacity, and its adjacency entry.
 const EDGE_BYTES: usize = 24;
 
-/// Judges CCv; `None` if the demands do not fit into the budget of memory.
+/// Checks causal convergence. Returns `None` if the constraints exceed the memory budget.
 pub(crate) fn convergence(relation: &Relation<'_>, options: &Options) -> Option<Result<(), Broken>> {
     if let Err(broken) = causal(relation) {
         return Some(Err(broken));
@@ -100,7 +101,7 @@ pub(crate) fn convergence(relation: &Relation<'_>, options: &Options) -> Option<
     for node in 0..count as Node {
         let reads = relation.reads(node);
         edges.extend(relation.latest_reads(node).into_iter().map(|read| (read, node)));
-        // The elements of a set have no order among themselves, and nothing replaces them.
+        // Skip sets: their elements are unordered and are never overwritten.
         if relation.shows[node as usize].is_some() {
             let before_all = reads.first().copied().filter(|first| *first != NONE);
             edges.extend(
@@ -117,9 +118,9 @@ pub(crate) fn convergence(relation: &Relation<'_>, options: &Options) -> Option<
     Some(match topological(count, edges.iter().copied()) {
         Ok(_) => Ok(()),
         Err(cycle) => {
-            let words = "the clients disagree about the order of these writes".to_string();
+            let words = "the clients disagree on the order of these writes".to_string();
             let shown = cycle.iter().flat_map(|node| {
-                // Whose answer says that this write came after another of the circle.
+                // Find a read that orders this write after another write of the cycle.
                 let says = |reader: &Node| {
                     relation.reads(*reader).contains(node)
                         && missing(relation, *reader).iter().any(|other| cycle.contains(other))

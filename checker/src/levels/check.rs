@@ -1,4 +1,5 @@
-//! Judges levels, each as the table says, and lets no level be known that another one refutes.
+//! Runs the checker that the level table selects for each level, and resolves unknown results through the implications
+//! between levels.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use crate::options::Options;
 use crate::report::{Conflict, Report, Verdict};
 use crate::workloads::total_queue::{self, Total};
 
-/// One history, and what is known about it.
+/// Checks the levels of one history and caches the results.
 pub(crate) struct Judge<'a> {
     history: &'a History,
     report: &'a Report,
@@ -30,7 +31,7 @@ pub(crate) struct Judge<'a> {
     known: RefCell<BTreeMap<Level, LevelReport>>,
 }
 
-/// A verdict with the order behind it, where there is one.
+/// The result for one level, with a witness order if there is one.
 type Judged = Result<Option<Vec<OperationId>>, Unjudged>;
 
 impl<'a> Judge<'a> {
@@ -48,18 +49,18 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The levels that are defined for every key of this history, from the strongest down.
+    /// Returns the levels that are defined for every key of the history, strongest first.
     pub(crate) fn defined(&self) -> impl Iterator<Item = Level> {
         Level::ALL.into_iter().filter(|level| is_defined(&self.objects, *level))
     }
 
-    /// Does staleness mean something here?
+    /// Returns whether the history has register or text keys, for which staleness is defined.
     pub(crate) fn has_registers(&self) -> bool {
         self.objects.iter().any(|object| matches!(object, Object::Register | Object::Text))
     }
 
-    /// Judges one level. Where its own judge does not know, a stronger level that holds or a weaker one that does not says
-    /// it all the same.
+    /// Checks one level. If its own checker is inconclusive, a stronger level that holds or a weaker one that is
+    /// violated decides it.
     pub(crate) fn level(&self, level: Level) -> LevelReport {
         let found = self.alone(level);
         if found.verdict != Verdict::Unknown || level == Level::Linearizable {
@@ -82,8 +83,8 @@ impl<'a> Judge<'a> {
         found
     }
 
-    /// Does every history of these objects that keeps the one level keep the other? Final reads ask for real time, so only
-    /// what is linearizable keeps them for sure.
+    /// Returns whether `strong` implies `weak` for this history's data types. Final-read checks rely on real time, so
+    /// only linearizability implies them.
     fn implies(&self, strong: Level, weak: Level) -> bool {
         let by_origin = self.objects.iter().all(|object| object.how(Level::NoThinAir) == Some(How::Origin));
         match strong {
@@ -96,7 +97,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Do all reads and all keys keep real time? Reads at eventual levels were not held to it.
+    /// Returns whether the whole history is linearizable. False if it has reads at an eventual level, which the
+    /// linearizability check skips.
     fn is_linearizable(&self) -> bool {
         let strict = !self.history.operations().iter().any(|operation| operation.level.is_eventual());
         self.report.verdict == Verdict::Ok && strict && is_defined(&self.objects, Level::Linearizable)
@@ -115,7 +117,7 @@ impl<'a> Judge<'a> {
         if level == Level::Linearizable {
             return super::linearizable(self.history, self.report);
         }
-        // What is linearizable keeps every weaker promise, whichever write each answer shows.
+        // Linearizability implies every weaker level, whichever write each read observed.
         if self.is_linearizable() {
             return LevelReport::ok(level);
         }
@@ -124,7 +126,7 @@ impl<'a> Judge<'a> {
             object.is_some_and(|key| !key.model.knows(operation.kind))
         });
         if let Some((_, id)) = stranger {
-            let words = "a call that the model does not know".to_string();
+            let words = "the model does not support one of the operations".to_string();
             return LevelReport { level, verdict: Verdict::Unknown, words, operations: vec![id], witness: None };
         }
         let judged = self.origin().and_then(|()| self.by_table(level));
@@ -136,10 +138,10 @@ impl<'a> Judge<'a> {
     }
 
     fn by_table(&self, level: Level) -> Judged {
-        let how = |object: &Object| object.how(level).expect("only defined levels are asked");
+        let how = |object: &Object| object.how(level).expect("only defined levels are checked");
         match self.objects.iter().map(how).next() {
             None => Ok(None),
-            Some(How::RealTime) => unreachable!("only linearizability asks for real time alone"),
+            Some(How::RealTime) => unreachable!("only linearizability is checked by real time alone"),
             Some(How::OneOrder) => self.one_order(),
             Some(How::OrderPerKey) => self.order_per_key(),
             Some(How::ReadsFrom) => self.reads_from(level).map(|()| None),
@@ -160,7 +162,7 @@ impl<'a> Judge<'a> {
         self.objects.iter().zip(0..).map(move |(object, key)| (KeyId(key), *object, by_key.of(KeyId(key)).to_vec()))
     }
 
-    /// What nobody can have written is a violation at every level.
+    /// Checks for thin-air values, which violate every level.
     fn origin(&self) -> Result<(), Unjudged> {
         let judged = self.thin_air.get_or_init(|| {
             if let Err(Unjudged::Broken(broken)) = self.relation() {
@@ -176,7 +178,7 @@ impl<'a> Judge<'a> {
             unknown
         });
         match judged {
-            // A judge that tries every order may still know.
+            // An exhaustive search may still decide the level.
             Err(Unjudged::Unknown(_)) => Ok(()),
             other => other.clone(),
         }
@@ -188,7 +190,7 @@ impl<'a> Judge<'a> {
         }
         let mut unknown = Ok(());
         for (_, object, ids) in self.ids_of_keys() {
-            let judged = match object.how(Level::NoThinAir).expect("only defined levels are asked") {
+            let judged = match object.how(Level::NoThinAir).expect("only defined levels are checked") {
                 How::FinalReads => final_reads::judge(self.history, &ids, &self.rules, object == Object::Counter),
                 How::TotalQueue => match total_queue::judge(self.history, &ids, &self.rules) {
                     Total::Whole => Ok(()),
@@ -211,7 +213,7 @@ impl<'a> Judge<'a> {
         let relation = self.relation()?;
         let judged = match level {
             Level::CausalConvergence => {
-                causal::convergence(relation, self.options).ok_or(Unjudged::Unknown("the budget of memory ended"))?
+                causal::convergence(relation, self.options).ok_or(Unjudged::Unknown("the memory budget ran out"))?
             }
             Level::Causal => causal::causal(relation),
             Level::ReadYourWrites => session::read_your_writes(relation),
@@ -219,24 +221,24 @@ impl<'a> Judge<'a> {
             Level::MonotonicWrites => session::monotonic_writes(relation),
             Level::WritesFollowReads => session::writes_follow_reads(relation),
             Level::Linearizable | Level::Sequential | Level::PerKeySequential | Level::NoThinAir => {
-                unreachable!("these need more than reads-from")
+                unreachable!("these levels need more than the reads-from relation")
             }
         };
         judged.map_err(Unjudged::Broken)?;
         if relation.leaves_out > 0 {
-            return Err(Unjudged::Unknown("a failed swap did not say what it saw"));
+            return Err(Unjudged::Unknown("a failed compare-and-set did not report the value it observed"));
         }
         Ok(())
     }
 
-    /// One order of all keys together.
+    /// Checks sequential consistency: one total order across all keys.
     fn one_order(&self) -> Judged {
         let all: Vec<KeyId> = (0..self.objects.len() as u32).map(KeyId).collect();
         let Ok(relation) = self.relation() else { return self.searched(&all) };
         if self.objects.iter().all(|object| *object == Object::GrowOnlySet) {
             return inclusion::judge(relation, None).map(Some).map_err(Unjudged::Broken);
         }
-        // What breaks causality has no order.
+        // A history that violates causal convergence has no total order.
         if let Some(Err(broken)) = causal::convergence(relation, self.options) {
             return Err(Unjudged::Broken(broken));
         }
@@ -244,9 +246,9 @@ impl<'a> Judge<'a> {
             match sequential::judge(relation, self.options) {
                 Some(Err(broken)) => return Err(Unjudged::Broken(broken)),
                 Some(Ok(order)) if relation.leaves_out == 0 => return Ok(Some(order)),
-                // A failed swap did not say what it saw, or the budget ended.
+                // Some failed compare-and-sets were omitted from the relation, so fall back to the general search.
                 Some(Ok(_)) => {}
-                None => return Err(Unjudged::Unknown("the budget ended")),
+                None => return Err(Unjudged::Unknown("the budget ran out")),
             }
         }
         self.searched(&all)

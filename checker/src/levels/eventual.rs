@@ -1,14 +1,17 @@
-//! Judging the end: do all replicas agree, and was anything lost?
+//! Final-state checks: replica convergence and lost writes.
 //!
-//! After a run has been healed and is quiet, each replica's content is dumped. Judged are convergence (every replica
-//! holds the same), origin (each final value was written, and by a write that no other is causally after: so nothing
-//! deleted came back and nothing overwritten did), and loss (an acknowledged write that no write of the key came
-//! causally after must still be there, where siblings are kept; where the last writer wins, one of them must be).
-//! The ledger splits the acknowledged writes into those that must have survived and those that may be gone.
+//! After a run has healed and quiesced, the contents of each replica are dumped. Three properties are checked:
+//! - Convergence: all replicas hold the same data.
+//! - Origin: each final value was written by a write that no other write causally follows, so nothing deleted or
+//!   overwritten has reappeared.
+//! - No loss: with siblings, every acknowledged write that no other write of the key causally follows is still present.
+//!   With last-writer-wins, at least one such write is.
 //!
-//! A dump is JSON lines: `{"n":"n1","k":"cart","v":"x"}`, or `"vs":[..]` for siblings; an absent key needs no line. With
-//! `"at":TIME` on its lines a file holds several dumps: the last is judged, and since when the replicas agreed as they
-//! do at the end is the convergence time.
+//! The report also divides the acknowledged writes into those that must survive and those that may be lost.
+//!
+//! A dump is JSON lines: `{"n":"n1","k":"cart","v":"x"}`, or `"vs":[..]` for siblings. An absent key needs no line.
+//! With `"at":TIME` on its lines, a file holds multiple snapshots. The last is checked, and the earlier ones determine
+//! the convergence time: when the replicas reached their common final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -25,38 +28,38 @@ use crate::history::{Clock, History, KeyId, Kind, NEVER, OperationId, Outcome, T
 use crate::options::Options;
 use crate::report::Verdict;
 
-/// What every replica holds: replica, key, values.
+/// The contents of all replicas: values by replica and key.
 type Replicas = BTreeMap<String, BTreeMap<String, BTreeSet<Value>>>;
 
-/// What every replica holds at the end, and held at moments before.
+/// The contents of every replica at the end of a run, and optionally at earlier times.
 #[derive(Clone, Debug, Default)]
 pub struct Dump {
-    /// By the time of the dump; dumps that do not say theirs are the only ones.
+    /// Snapshots by time. Entries without a time are stored under `NEVER`.
     moments: BTreeMap<Time, Replicas>,
 }
 
 impl Dump {
-    /// An empty dump.
+    /// Creates an empty dump.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Notes that a replica answered at the end, even if it holds nothing.
+    /// Adds a replica to the final snapshot, even if it holds nothing.
     pub fn add_replica(&mut self, replica: &str) {
         self.add_replica_at(NEVER, replica);
     }
 
-    /// Notes one value that a replica holds at the end.
+    /// Adds a value that a replica holds in the final snapshot.
     pub fn add(&mut self, replica: &str, key: &str, value: Value) {
         self.add_at(NEVER, replica, key, value);
     }
 
-    /// Notes that a replica answered at this time, even if it holds nothing.
+    /// Adds a replica to the snapshot at time `at`, even if it holds nothing.
     pub fn add_replica_at(&mut self, at: Time, replica: &str) {
         self.moments.entry(at).or_default().entry(replica.to_string()).or_default();
     }
 
-    /// Notes one value that a replica held at this time.
+    /// Adds a value that a replica held at time `at`.
     pub fn add_at(&mut self, at: Time, replica: &str, key: &str, value: Value) {
         let of_replica = self.moments.entry(at).or_default().entry(replica.to_string()).or_default();
         if !value.is_absent() {
@@ -64,7 +67,7 @@ impl Dump {
         }
     }
 
-    /// Reads JSON lines.
+    /// Parses a dump from JSON lines.
     pub fn read(input: impl Read) -> Result<Self, ReadError> {
         let mut dump = Dump::new();
         for (at, line) in BufReader::new(input).split(b'\n').enumerate() {
@@ -81,12 +84,12 @@ impl Dump {
         Ok(dump)
     }
 
-    /// The last dump.
+    /// Returns the final snapshot.
     fn last(&self) -> Option<&Replicas> {
         self.moments.values().next_back()
     }
 
-    /// Since when all replicas hold what they hold at the end, as far as the dumps tell.
+    /// Returns the time of the earliest snapshot from which on all replicas hold their final state.
     fn agreed_since(&self) -> Option<Time> {
         let end = self.last()?.values().next()?;
         let agreed = |(_, replicas): &(&Time, &Replicas)| replicas.values().all(|held| held == end);
@@ -98,41 +101,41 @@ impl Dump {
 /// How replicas resolve concurrent writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Conflicts {
-    /// One of them wins.
+    /// One write wins.
     #[default]
     LastWriterWins,
-    /// All are kept.
+    /// All are kept as siblings.
     Siblings,
 }
 
-/// What is wrong at the end.
+/// A violation in the final state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// On which key.
+    /// The affected key.
     pub key: String,
-    /// What, in one sentence.
+    /// A one-sentence description.
     pub words: String,
-    /// The operations that show it.
+    /// The operations that demonstrate the violation.
     pub operations: Vec<OperationId>,
 }
 
-/// What was found out about the end of a run.
+/// The result of the final-state checks.
 #[derive(Clone, Debug)]
 pub struct EndReport {
-    /// Ok, violation, or unknown where answers do not name their writes.
+    /// The verdict. It is unknown if reads do not identify their writes.
     pub verdict: Verdict,
-    /// What is wrong.
+    /// The violations found.
     pub findings: Vec<Finding>,
     /// Acknowledged writes that must have survived.
     pub must_survive: Vec<OperationId>,
-    /// Acknowledged writes that something newer, or something concurrent that won, may have replaced.
+    /// Acknowledged writes that a newer write, or a concurrent one that won, may have replaced.
     pub may_be_lost: Vec<OperationId>,
-    /// How long after the last acknowledged write the replicas were first seen to hold what they hold at the end, and
-    /// all the same; `None` where the dumps carry no times, or the replicas never agreed.
+    /// The time from the last acknowledged write until all replicas were first seen in their common final state. `None`
+    /// if the dump has no times or the replicas never converged.
     pub converged_after: Option<Time>,
 }
 
-/// Judges final dumps against what clients were told.
+/// Checks the final replica dump against the history of client operations.
 pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: &Options) -> EndReport {
     let mut report = EndReport {
         verdict: Verdict::Ok,
@@ -169,7 +172,8 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
     report
 }
 
-/// From the last acknowledged write to the first dump since which nothing changed and all agreed.
+/// Returns the time from the last acknowledged write to the first snapshot from which on all replicas agree and nothing
+/// changes.
 fn converged_after(history: &History, dump: &Dump) -> Option<Time> {
     let since = dump.agreed_since()?;
     let writes = history.operations().iter().filter(|operation| {
@@ -179,10 +183,10 @@ fn converged_after(history: &History, dump: &Dump) -> Option<Time> {
     Some(since.saturating_sub(last).max(0))
 }
 
-/// Findings shown in full in text, and in JSON.
+/// Maximum number of findings shown in the text report.
 const SHOWN_MAX: usize = 5;
 const JSON_FINDINGS_MAX: usize = 100;
-/// Writes of each side of the ledger that the JSON names.
+/// Maximum number of writes listed in the JSON for each of `must_survive` and `may_be_lost`.
 const JSON_LEDGER_MAX: usize = 1_000;
 
 impl EndReport {
@@ -190,14 +194,14 @@ impl EndReport {
         let mut text = String::new();
         let _ = writeln!(
             text,
-            "end of the run: {} acknowledged writes must have survived, {} may be gone",
+            "final state: {} acknowledged writes must survive, {} may have been overwritten",
             self.must_survive.len(),
             self.may_be_lost.len()
         );
         let _ = match self.converged_after {
-            Some(after) => writeln!(text, "  replicas agree since {} after the last write", clock.show(after)),
+            Some(after) => writeln!(text, "  replicas converged {} after the last write", clock.show(after)),
             None if self.verdict == Verdict::Violation => Ok(()),
-            None => writeln!(text, "  replicas agree; the dumps do not say since when"),
+            None => writeln!(text, "  replicas converged; the dump does not show when"),
         };
         for finding in self.findings.iter().take(SHOWN_MAX) {
             let _ = writeln!(text, "  key {}: {}", finding.key, finding.words);
@@ -287,10 +291,11 @@ impl EndReport {
             match of_value.last() {
                 _ if never_written => {}
                 None if value.is_absent() => {}
-                None => self.find(name, format!("the replicas hold {value}, which nobody wrote"), Vec::new()),
+                None => self.find(name, format!("the replicas hold {value}, which was never written"), Vec::new()),
                 Some(old) => {
-                    let newer = newer(*old).expect("it is not maximal");
-                    let words = format!("the replicas hold {value} again, but {}", relation.show(newer));
+                    let newer = newer(*old).expect("a non-maximal write has a causal successor");
+                    let words =
+                        format!("the replicas hold the superseded value {value}, although {}", relation.show(newer));
                     self.find(name, words, vec![relation.nodes[*old as usize], relation.nodes[newer as usize]]);
                 }
             }
@@ -306,12 +311,12 @@ impl EndReport {
                 self.may_be_lost.push(id)
             }
             let lost = match conflicts {
-                // A tombstone need not be seen beside what is concurrent with it.
+                // A tombstone need not be visible next to a concurrent write.
                 Conflicts::Siblings => must && !is_held(node) && !operation(node).value.is_absent(),
                 Conflicts::LastWriterWins => newer(node).is_none() && !any_held,
             };
             if lost {
-                self.find(name, format!("{}, and it is gone", describe(history, id)), vec![id]);
+                self.find(name, format!("{}, but that write was lost", describe(history, id)), vec![id]);
             }
         }
     }

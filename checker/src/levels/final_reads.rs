@@ -1,9 +1,10 @@
-//! The end of a run as its last reads show it: is all there that must be, and nothing that must not?
+//! Final-read checks for sets and counters: everything that must be present is, and nothing that must be absent.
 //!
-//! Final reads of a key are those that the record marks; without such, each client's last one that began after all
-//! acknowledged writes of the key had ended. What was acknowledged before a final read began, and surely not undone, it
-//! must show; what was surely removed, it must not. Every write that was over before another began came before it, and
-//! nothing else is certain. So this asks for real time, and only a linearizable history is sure to keep it.
+//! A key's final reads are those marked in the history. If none is marked, they are each client's last read that began
+//! after all acknowledged writes of the key had completed. A final read must contain everything that was acknowledged
+//! before it began and definitely not removed, and nothing that was definitely removed. The only ordering assumed is
+//! that a write precedes those that began after it completed. This relies on real time, so only a linearizable history
+//! is guaranteed to pass.
 
 use super::origin::read_sum;
 use super::subset_sums::Sums;
@@ -14,7 +15,7 @@ use crate::history::value::FastMap;
 use crate::history::{History, Kind, NEVER, Operation, OperationId, Outcome, Time};
 use crate::model::rules::Rules;
 
-/// The final reads of one key.
+/// Returns the final reads of one key.
 pub(crate) fn of_key(history: &History, ids: &[OperationId]) -> Vec<OperationId> {
     let operation = |id: &OperationId| history.operation(*id);
     let is_read = |id: &&OperationId| {
@@ -39,7 +40,7 @@ pub(crate) fn of_key(history: &History, ids: &[OperationId]) -> Vec<OperationId>
     all
 }
 
-/// The acknowledged write that ended last.
+/// Returns the acknowledged write that completed last.
 fn last_write(history: &History, ids: &[OperationId]) -> Option<OperationId> {
     let writes = ids.iter().copied().filter(|id| {
         let operation = history.operation(*id);
@@ -48,18 +49,18 @@ fn last_write(history: &History, ids: &[OperationId]) -> Option<OperationId> {
     writes.max_by_key(|id| history.operation(*id).ret)
 }
 
-/// Judges the final reads of one set or counter.
+/// Checks the final reads of one set or counter.
 pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules, counter: bool) -> Result<(), Unjudged> {
     let reads = of_key(history, ids);
     if reads.is_empty() && last_write(history, ids).is_some() {
-        return Err(Unjudged::Unknown("no read began after all acknowledged writes had ended"));
+        return Err(Unjudged::Unknown("no read began after all acknowledged writes had completed"));
     }
     reads
         .into_iter()
         .try_for_each(|read| if counter { sum(history, ids, rules, read) } else { elements(history, ids, rules, read) })
 }
 
-/// When an element was put there and taken away.
+/// The adds and removes of one element.
 #[derive(Default)]
 struct Life {
     adds: Vec<(Time, Time, OperationId)>,
@@ -69,14 +70,14 @@ struct Life {
 fn elements(history: &History, ids: &[OperationId], rules: &Rules, read: OperationId) -> Result<(), Unjudged> {
     let asked = history.operation(read);
     let mut lives: FastMap<&Value, Life> = FastMap::default();
-    // What was there at first was put there before everything.
+    // Initial elements count as added before everything else.
     const AT_FIRST: (Time, Time, OperationId) = (Time::MIN, Time::MIN, OperationId::MAX);
     for item in rules.init.items().unwrap_or_default() {
         lives.entry(item).or_default().adds.push(AT_FIRST);
     }
     for id in ids {
         let operation = history.operation(*id);
-        // What began after the read was over is not its matter.
+        // An operation that began after the read completed cannot affect it.
         if operation.outcome == Outcome::Fail || operation.invoke > asked.ret {
             continue;
         }
@@ -98,14 +99,14 @@ fn elements(history: &History, ids: &[OperationId], rules: &Rules, read: Operati
         let must = life.adds.iter().filter(due).find(|(start, ..)| all_before(&life.removes, *start));
         let must_not = life.removes.iter().filter(due).find(|(start, ..)| all_before(&life.adds, *start));
         let broken = match (is_shown, must, must_not) {
-            (false, Some((.., add)), _) => Some((*add, format!("{item} was put there and never removed"))),
-            (true, _, Some((.., remove))) => Some((*remove, format!("{item} was removed and not put there again"))),
+            (false, Some((.., add)), _) => Some((*add, format!("{item} was added and never removed"))),
+            (true, _, Some((.., remove))) => Some((*remove, format!("{item} was removed and never added again"))),
             _ => None,
         };
         if let Some((by, why)) = broken {
             let by = (by != OperationId::MAX).then_some(by);
-            let how = by.map_or("at first".to_string(), |by| describe(history, by));
-            let words = format!("{} is final, but {why}: {how}", describe(history, read));
+            let how = by.map_or("it was in the initial set".to_string(), |by| describe(history, by));
+            let words = format!("{} is a final read, but {why}: {how}", describe(history, read));
             return Err(Unjudged::Broken(Broken {
                 words,
                 operations: [Some(read), by].into_iter().flatten().collect(),
@@ -126,11 +127,12 @@ fn sum(history: &History, ids: &[OperationId], rules: &Rules, read: OperationId)
     let base = certain.iter().filter_map(amount).fold(rules.init.as_integer().unwrap_or(0), i128::saturating_add);
     match Sums::of(base, possible.iter().filter_map(amount)).can_be(shown) {
         Some(true) => Ok(()),
-        None => Err(Unjudged::Unknown("the amounts added have too many sums")),
+        None => Err(Unjudged::Unknown("the increments have too many possible sums")),
         Some(false) => {
             let maybe = possible.len();
             let words = format!(
-                "{} is final, but what was acknowledged before adds up to {base}, and {maybe} more may have been added",
+                "{} is a final read, but the increments acknowledged before it total {base}, and {maybe} more may \
+                 have been applied",
                 describe(history, read)
             );
             Err(Unjudged::Broken(Broken { words, operations: vec![read] }))

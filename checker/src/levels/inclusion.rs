@@ -1,8 +1,8 @@
-//! One order for grow-only sets whose elements were added once each.
+//! Sequential consistency for grow-only sets in which each element is added once.
 //!
-//! Whether an add stands before or after a read is told by the read alone: it shows the element or it does not. So there
-//! is one order exactly if these arrows and those of the sessions have no cycle. The latest add of a session that a read
-//! shows stands for the earlier ones, and the first that it lacks for the later ones, so the arrows stay few.
+//! A read alone determines whether an add precedes it: it contains the element or it does not. A total order therefore
+//! exists exactly if these edges and the session edges are acyclic. To keep the graph small, the latest add of a
+//! session that a read contains represents the earlier ones, and the first that it omits represents the later ones.
 
 use super::Broken;
 use super::relation::Relation;
@@ -11,7 +11,7 @@ use crate::history::value::{FastMap, FastSet};
 use crate::history::{KeyId, OperationId};
 use crate::model::read_groups::NONE;
 
-/// Judges one key, or all together; the order that was found.
+/// Checks one key, or all keys together if `only` is `None`. Returns the witness order.
 pub(crate) fn judge(relation: &Relation<'_>, only: Option<KeyId>) -> Result<Vec<OperationId>, Broken> {
     let is_meant = |node: Node| only.is_none_or(|key| relation.key[node as usize] == key);
     let count = relation.nodes.len();
@@ -19,7 +19,7 @@ pub(crate) fn judge(relation: &Relation<'_>, only: Option<KeyId>) -> Result<Vec<
     let mut last: FastMap<u32, Node> = FastMap::default();
     for node in (0..count as Node).filter(|node| is_meant(*node)) {
         let client = relation.history.operation(relation.nodes[node as usize]).client.0;
-        // An operation of unknown outcome is nobody's last.
+        // An operation with an unknown outcome never precedes its client's later operations.
         let is_open = relation.session[node as usize] != client;
         let before = if is_open { last.get(&client).copied() } else { last.insert(client, node) };
         arrows.extend(before.map(|before| (before, node)));
@@ -38,7 +38,7 @@ pub(crate) fn judge(relation: &Relation<'_>, only: Option<KeyId>) -> Result<Vec<
             cycle.retain(|node| *node != NONE);
             cycle.reverse();
             let words = format!(
-                "{}, and no one order fits every client's own: each of these comes before the next, in a circle",
+                "{}, and no total order respects every client's program order: these operations form a cycle",
                 relation.show(cycle[0])
             );
             Err(relation.broken(words, &cycle))

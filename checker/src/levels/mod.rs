@@ -1,11 +1,13 @@
-//! Weaker levels on the same input: which promise does hold?
+//! Checkers for consistency levels weaker than linearizability.
 //!
-//! linearizable > sequential > causal convergence > causal > the four session guarantees > no value out of thin air.
-//! Per key: linearizability, per-key sequential consistency (below sequential, beside causal), and how stale reads were
-//! ([`staleness`]). Over the whole history: the rest, from session order and from which writes each answer shows. Where an
-//! answer could show several, one order is searched for, and the levels that need to know more are unknown. Which level
-//! means something for which object stands in one [`table`]. Convergence and lost writes are judged from final dumps
-//! ([`eventual`]), or from final reads.
+//! The hierarchy is: linearizable > sequential > causal convergence > causal > the four session guarantees > no
+//! thin-air reads.
+//!
+//! Linearizability, per-key sequential consistency (weaker than sequential, incomparable with causal) and read
+//! [`staleness`] are checked per key. The other levels are checked over the whole history, from session order and the
+//! reads-from relation. If a result could come from more than one write, the checker searches for a single order, and
+//! levels that need more information are unknown. One table says which levels are [`defined`] for which data type.
+//! Convergence and lost writes are checked from final replica dumps ([`eventual`]) or from final reads.
 
 mod by_search;
 mod causal;
@@ -37,33 +39,33 @@ pub use staleness::Staleness;
 pub use table::{How, Object, Undefined, defined};
 pub use verify::verify;
 
-/// A promise about a whole history.
+/// A consistency level for a whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// One order that respects real time explains every answer.
+    /// A total order that respects real time explains every result.
     Linearizable,
-    /// One order that respects each client's own order explains every answer.
+    /// A total order that respects each client's program order explains every result.
     Sequential,
-    /// Causal, and all agree on one order of the writes of a key (CCv).
+    /// Causal, and all clients agree on the order of each key's writes (CCv).
     CausalConvergence,
-    /// No answer misses what causally came before it (CC).
+    /// Every result reflects all the writes that causally precede it (CC).
     Causal,
-    /// For each key one order that respects each client's own order (coherence).
+    /// Each key has a total order that respects each client's program order (coherence).
     PerKeySequential,
     /// A client sees its own writes.
     ReadYourWrites,
-    /// A client never reads something older than it has read.
+    /// A client never reads an older value than one it has already read.
     MonotonicReads,
-    /// The writes of one client are seen in its order.
+    /// A client's writes become visible in the order it issued them.
     MonotonicWrites,
-    /// A write is seen only together with what its client had read before.
+    /// A write is visible only together with the writes that its client had read before.
     WritesFollowReads,
     /// Every value read was written.
     NoThinAir,
 }
 
 impl Level {
-    /// From the strongest down.
+    /// All levels, strongest first.
     pub const ALL: [Level; 10] = [
         Level::Linearizable,
         Level::Sequential,
@@ -77,7 +79,7 @@ impl Level {
         Level::NoThinAir,
     ];
 
-    /// The name used in output.
+    /// Returns the name used in output.
     pub fn name(self) -> &'static str {
         match self {
             Level::Linearizable => "linearizable",
@@ -93,7 +95,8 @@ impl Level {
         }
     }
 
-    /// The level of that name. `session` names the weakest chain of the four guarantees, so all of them are asked.
+    /// Parses a level name. `session` maps to one of the four session guarantees; asking for any of them checks all
+    /// four.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "session" => Some(Level::WritesFollowReads),
@@ -111,18 +114,18 @@ impl Level {
     }
 }
 
-/// What was found out about one level.
+/// The result for one level.
 #[derive(Clone, Debug)]
 pub struct LevelReport {
-    /// Which level.
+    /// The level checked.
     pub level: Level,
-    /// Does it hold?
+    /// Whether the level holds.
     pub verdict: Verdict,
-    /// Why not, or why nobody knows.
+    /// The explanation of a violation or of an unknown verdict.
     pub words: String,
-    /// The operations that show that it does not hold.
+    /// The operations that demonstrate a violation.
     pub operations: Vec<OperationId>,
-    /// The order that shows that it holds, where one was made: of all keys together, or of each key by itself.
+    /// A witness order, if one was constructed: across all keys, or key by key.
     pub witness: Option<Vec<OperationId>>,
 }
 
@@ -152,47 +155,47 @@ impl LevelReport {
     }
 }
 
-/// A level does not hold: why, and which operations show it.
+/// A violation of a level: its description and the operations that demonstrate it.
 #[derive(Clone, Debug)]
 pub(crate) struct Broken {
     pub(crate) words: String,
     pub(crate) operations: Vec<OperationId>,
 }
 
-/// Why a level has no verdict that says ok.
+/// The reason a level was not shown to hold.
 #[derive(Clone, Debug)]
 pub(crate) enum Unjudged {
-    /// It does not hold.
+    /// The level is violated.
     Broken(Broken),
-    /// Nobody knows.
+    /// The check was inconclusive, for this reason.
     Unknown(&'static str),
 }
 
-/// Orders tried at most for one order of several keys, whatever the budget says.
+/// Maximum states explored in a search for an order across keys, regardless of the budget.
 const STATES_MAX: u64 = 2_000_000;
 
-/// The levels of one history, from the strongest down.
+/// The results for the consistency levels of one history, strongest first.
 #[derive(Clone, Debug)]
 pub struct Ladder {
-    /// What was asked, in order.
+    /// The results for the requested levels, strongest first.
     pub levels: Vec<LevelReport>,
-    /// How stale the reads were, key by key taken together.
+    /// Read staleness, aggregated over all keys.
     pub staleness: Option<Staleness>,
 }
 
 impl Ladder {
-    /// The verdict on one level; for a session guarantee that of all four.
+    /// Returns the verdict for a level. For a session guarantee, returns the worst verdict of all four.
     pub fn verdict(&self, asked: Level) -> Verdict {
         let wanted = |report: &&LevelReport| report.level == asked || asked.is_session() && report.level.is_session();
         self.levels.iter().filter(wanted).map(|report| report.verdict).max().unwrap_or(Verdict::Unknown)
     }
 
-    /// The strongest level that holds. The session guarantees have no order among themselves.
+    /// Returns the strongest level that holds. The session guarantees are mutually incomparable.
     pub fn strongest(&self) -> Option<Level> {
         self.levels.iter().find(|report| report.verdict == Verdict::Ok).map(|report| report.level)
     }
 
-    /// The first level, from the top, that does not hold.
+    /// Returns the strongest level that is violated.
     pub fn first_broken(&self) -> Option<&LevelReport> {
         self.levels.iter().find(|report| report.verdict == Verdict::Violation)
     }
@@ -204,7 +207,7 @@ impl Ladder {
             let words = if report.words.is_empty() { String::new() } else { format!("  {}", report.words) };
             let line = format!("  {:<20} {:<9}{words}", report.level.name(), report.verdict.name());
             let _ = writeln!(text, "{}", line.trim_end());
-            // A violation of linearizability has its own picture already, and one picture may do for several levels.
+            // A linearizability violation already has its own timeline, and consecutive levels can share one.
             if report.level == Level::Linearizable {
                 drawn = &report.operations;
             } else if report.verdict == Verdict::Violation && drawn != report.operations {
@@ -251,17 +254,18 @@ impl Ladder {
     }
 }
 
-/// Operations drawn for one level.
+/// Maximum number of operations in one level's timeline.
 const DRAWN_MAX: usize = 12;
 
-/// Judges one level; of the session guarantees all four. It must be defined for what the history is of, see [`defined`].
+/// Checks one level, or all four session guarantees if it is one of them. The level must be [`defined`] for the
+/// history's data types.
 pub fn check_level(history: &History, report: &Report, options: &Options, level: Level) -> Ladder {
     let judge = Judge::new(history, report, options);
     let wanted = |other: &Level| *other == level || level.is_session() && other.is_session();
     Ladder { levels: judge.defined().filter(wanted).map(|level| judge.level(level)).collect(), staleness: None }
 }
 
-/// Judges every level that is defined for what the history is of.
+/// Checks every level that is defined for the history's data types.
 pub fn ladder(history: &History, report: &Report, options: &Options) -> Ladder {
     let judge = Judge::new(history, report, options);
     let levels = judge.defined().map(|level| judge.level(level)).collect();
@@ -277,6 +281,6 @@ fn linearizable(history: &History, report: &Report) -> LevelReport {
             let (words, operations) = (violation.words.clone(), violation.operations.clone());
             LevelReport::violation(level, Broken { words, operations })
         }
-        (Verdict::Violation, None) | (Verdict::Unknown, _) => LevelReport::unknown(level, "the budget ended"),
+        (Verdict::Violation, None) | (Verdict::Unknown, _) => LevelReport::unknown(level, "the budget ran out"),
     }
 }

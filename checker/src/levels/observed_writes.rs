@@ -1,8 +1,8 @@
-//! Which writes an answer of one key came from.
+//! Reads-from inference: determines which writes each read of a key observed.
 //!
-//! An answer of a register shows one write. One of a text shows the write that it begins with and each append behind it;
-//! one of a grow-only set shows the add of each element. All of them are read from. Where a write could be one of several
-//! that is not known, and the levels that need to know it are unknown.
+//! A register read observes one write. A text read observes the write it starts with and every append after it. A read
+//! of a grow-only set observes the add of each element. If a value could have come from more than one write, the
+//! relation is ambiguous, and the levels that depend on it are unknown.
 
 use super::Broken;
 use super::topological::topological;
@@ -14,34 +14,34 @@ use crate::model::read_groups::{Clusters, NONE, Trouble};
 use crate::model::rules::{Role, Rules, role};
 use crate::report::{Anomaly, Conflict};
 
-/// Why there is no relation.
+/// The reason the reads-from relation could not be built.
 pub(crate) enum Unrelated {
-    /// An answer shows what nobody wrote.
+    /// A read returned a value that was never written.
     ThinAir(Broken),
-    /// It is not known which write some answer shows, or in which order a client called.
+    /// Some read's source write, or some client's program order, is ambiguous.
     Unknown(&'static str),
 }
 
-/// What the answers of a history show.
+/// The writes observed by each read of a history.
 pub(crate) struct Shown {
-    /// For each operation the write its answer shows as the last, [`NONE`] for what was there at first.
+    /// For each operation, the last write it observed; `NONE` for the initial value.
     pub(crate) last: Vec<Option<OperationId>>,
-    /// Where an answer shows several: all of them, what was there at first or the write of the whole in front.
+    /// For reads that observe multiple writes, all of them, starting with the initial value or the last full overwrite.
     pub(crate) parts: FastMap<OperationId, Vec<OperationId>>,
-    /// The operations that took effect, as far as anybody knows.
+    /// For each operation, whether it is known to have taken effect.
     pub(crate) matters: Vec<bool>,
-    /// Failed swaps that tell only what the value was not.
+    /// The number of failed swaps that reveal only what the value was not.
     pub(crate) leaves_out: usize,
 }
 
-const SEVERAL: &str = "an answer could show several writes of the same value";
+const SEVERAL: &str = "a read is ambiguous because its value was written more than once";
 
 impl Shown {
     pub(crate) fn of(count: usize) -> Self {
         Shown { last: vec![None; count], parts: FastMap::default(), matters: vec![false; count], leaves_out: 0 }
     }
 
-    /// Which write each answer of one register shows.
+    /// Finds the write that each read of one register observed.
     pub(crate) fn relate_register(
         &mut self,
         history: &History,
@@ -70,7 +70,7 @@ impl Shown {
         Ok(())
     }
 
-    /// Which adds each answer of a grow-only set shows.
+    /// Finds the adds that each read of a grow-only set observed.
     pub(crate) fn relate_set(
         &mut self,
         history: &History,
@@ -91,7 +91,7 @@ impl Shown {
         for id in ids.iter().filter(|id| is_read(history, **id)) {
             let value = &history.operation(*id).value;
             if value.items().is_none() && !value.is_absent() {
-                return Err(Unrelated::Unknown("a read of a set shows no set"));
+                return Err(Unrelated::Unknown("a read of a set returned a value that is not a set"));
             }
             let mut parts = vec![NONE];
             for item in value.items().unwrap_or_default() {
@@ -109,7 +109,7 @@ impl Shown {
                 .iter()
                 .any(|item| !value.items().unwrap_or_default().contains(item))
             {
-                let words = format!("{}, but that was not all there was at first", describe(history, *id));
+                let words = format!("{}, but it omits an element of the initial set", describe(history, *id));
                 return Err(Unrelated::ThinAir(Broken { words, operations: vec![*id] }));
             }
             parts[1..].sort_unstable();
@@ -121,7 +121,7 @@ impl Shown {
         Ok(())
     }
 
-    /// Which write and which appends each answer of a text shows.
+    /// Finds the write and the appends that each read of a text key observed.
     pub(crate) fn relate_text(
         &mut self,
         history: &History,
@@ -152,18 +152,22 @@ impl Shown {
                         self.note(*id, parts);
                     }
                 }
-                // It never happened.
+                // The swap expected an impossible value, so it never took effect.
                 Parse::None if operation.outcome == Outcome::Unknown => {}
                 Parse::None => {
-                    let words = format!("{}, but no writes and appends make that text", describe(history, *id));
+                    let words = format!(
+                        "{}, but no combination of writes and appends produces that text",
+                        describe(history, *id)
+                    );
                     return Err(Unrelated::ThinAir(Broken { words, operations: vec![*id] }));
                 }
                 Parse::Several if operation.outcome == Outcome::Unknown => unclear.push(*id),
-                // Another answer may be one that nobody can have written.
+                // Keep going: another read may still be a thin-air violation.
                 Parse::Several => several = true,
             }
         }
-        // A swap of unknown outcome counts where somebody saw what it wrote, and then it saw what it expected.
+        // A swap with an unknown outcome took effect if its write was observed. In that case it also observed its
+        // expected value.
         while let Some(at) = seen.iter().position(|(id, _)| self.matters[*id as usize]) {
             let (id, parts) = seen.swap_remove(at);
             self.note(id, parts);
@@ -171,7 +175,10 @@ impl Shown {
         several |= unclear.iter().any(|id| self.matters[*id as usize]);
         if let Some(circle) = self.circle(ids) {
             let first = describe(history, circle[0]);
-            let words = format!("{first}, but that stands on swaps that only ever saw what followed from them");
+            let words = format!(
+                "{first}, but that depends on a cycle of swaps, each of which observed a value derived from its own \
+                 write"
+            );
             return Err(Unrelated::ThinAir(Broken { words, operations: circle }));
         }
         if several {
@@ -180,9 +187,10 @@ impl Shown {
         Ok(())
     }
 
-    /// Swaps of one key of which each saw what the next had written: none can have been the first to happen.
+    /// Returns a cycle of swaps on one key, each of which observed the next one's write. None of them can have been
+    /// first.
     fn circle(&self, ids: &[OperationId]) -> Option<Vec<OperationId>> {
-        let place = |id: &OperationId| ids.binary_search(id).expect("of this key") as u32;
+        let place = |id: &OperationId| ids.binary_search(id).expect("the operation belongs to this key") as u32;
         let answers = ids.iter().filter_map(|id| Some((id, self.parts.get(id)?)));
         let seen = answers.flat_map(|(id, parts)| parts.iter().map(move |part| (part, id)));
         let arrows: Vec<(u32, u32)> =
@@ -198,13 +206,13 @@ impl Shown {
     }
 }
 
-/// Does it show something?
+/// Returns whether the operation is a successful read with a known value.
 fn is_read(history: &History, id: OperationId) -> bool {
     let operation = history.operation(id);
     operation.kind == Kind::Read && operation.outcome == Outcome::Ok && operation.value != Value::Any
 }
 
-/// An element that no add can have put there.
+/// Builds the violation for an element that no add could have produced.
 pub(crate) fn never_added(history: &History, ids: &[OperationId], read: OperationId, item: &Value) -> Broken {
     let failed = ids.iter().copied().find(|id| {
         let operation = history.operation(*id);
@@ -212,36 +220,37 @@ pub(crate) fn never_added(history: &History, ids: &[OperationId], read: Operatio
     });
     let why = match failed {
         Some(failed) => {
-            format!("the only call that put {item} there definitely failed ({})", describe(history, failed))
+            format!("the only operation that added {item} definitely failed ({})", describe(history, failed))
         }
-        None => format!("nobody ever put {item} there"),
+        None => format!("{item} was never added"),
     };
     let words = format!("{}, but {why}", describe(history, read));
     Broken { words, operations: [Some(read), failed].into_iter().flatten().collect() }
 }
 
-/// How a text can be made.
+/// The ways a text can be decomposed into writes and appends.
 enum Parse {
     None,
     One(Vec<OperationId>),
     Several,
 }
 
-/// What texts of one key can be made of.
+/// The writes and appends from which the texts of one key can be built.
 struct Made<'a> {
-    /// The writes of whole texts, and what was there at first.
+    /// The full overwrites, and the initial value.
     whole: Vec<(Option<Vec<u8>>, OperationId)>,
     appended: FastMap<Vec<u8>, Vec<OperationId>>,
-    /// The lengths that appends have, ascending.
+    /// The distinct append lengths, ascending.
     lengths: Vec<usize>,
     history: &'a History,
 }
 
-/// Steps after which a text counts as one that could be made in several ways.
+/// Step limit for decomposing a text. Beyond it, the text is treated as ambiguous.
 const PARSE_STEPS_MAX: usize = 1 << 20;
 
 impl<'a> Made<'a> {
-    /// Without the swaps of unknown outcome that expected what nobody can have written: they never happened.
+    /// Collects the key's writes, except unknown-outcome swaps whose expected value is impossible: those never took
+    /// effect.
     fn possible(history: &'a History, ids: &[OperationId], rules: &Rules) -> Self {
         let mut left = ids.to_vec();
         loop {
@@ -279,7 +288,8 @@ impl<'a> Made<'a> {
         made
     }
 
-    /// Every way to make this text that uses no operation twice, up to the second. Nobody sees what it wrote itself.
+    /// Decomposes `value` using each operation at most once, and stops at the second solution. The operation `by`
+    /// cannot observe its own write.
     fn parse(&self, value: &Value, by: OperationId) -> Parse {
         let wanted = text(value);
         let mut ways: Vec<Vec<OperationId>> = Vec::new();
@@ -290,7 +300,7 @@ impl<'a> Made<'a> {
                 (None, None) => ways.push(path),
                 (Some(wanted), whole) => {
                     let whole = whole.as_deref();
-                    // What was absent is there once something was appended, be it nothing.
+                    // Any append, even an empty one, makes an absent value present.
                     if wanted.starts_with(whole.unwrap_or_default()) {
                         let begun = whole.is_some();
                         self.extend(wanted, whole.map_or(0, <[u8]>::len), begun, &mut path, &mut ways, &mut steps);
@@ -305,7 +315,8 @@ impl<'a> Made<'a> {
         ways.pop().map_or(Parse::None, Parse::One)
     }
 
-    /// Goes on from this length of the text, without recursion: a path may have as many steps as the text has bytes.
+    /// Extends `path` with appends from offset `from`. Iterative, because a path may have one step per byte of the
+    /// text.
     fn extend(
         &self,
         wanted: &[u8],
@@ -315,7 +326,7 @@ impl<'a> Made<'a> {
         ways: &mut Vec<Vec<OperationId>>,
         steps: &mut usize,
     ) {
-        // For each step of the path: where it began, and the choices that are left there.
+        // For each step of the path: its offset and its remaining choices.
         let mut frames = vec![(from, self.choices(wanted, from))];
         if begun && from == wanted.len() {
             ways.push(path.clone());
@@ -332,7 +343,7 @@ impl<'a> Made<'a> {
                 if frames.is_empty() {
                     return;
                 }
-                used.remove(&path.pop().expect("a step for each frame"));
+                used.remove(&path.pop().expect("the path has one step per frame"));
                 continue;
             };
             if !used.insert(id) {
@@ -353,7 +364,7 @@ impl<'a> Made<'a> {
     }
 }
 
-/// A value as a text that can be appended to; `None` if absent.
+/// Returns a value as appendable text, or `None` if it is absent.
 fn text(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Absent => None,

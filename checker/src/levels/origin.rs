@@ -1,4 +1,4 @@
-//! What no operation can have produced: a violation at every level, whatever the object.
+//! Thin-air check: finds values that no operation could have produced. They violate every level, for any data type.
 
 use super::observed_writes::never_added;
 use super::subset_sums::Sums;
@@ -11,7 +11,7 @@ use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model::rules::{Role, Rules, role};
 use crate::workloads::total_queue::unexpected;
 
-/// Judges one key.
+/// Checks one key.
 pub(crate) fn judge(history: &History, ids: &[OperationId], object: Object, rules: &Rules) -> Result<(), Unjudged> {
     match object {
         Object::Register => register(history, ids, rules).map_err(Unjudged::Broken),
@@ -21,12 +21,12 @@ pub(crate) fn judge(history: &History, ids: &[OperationId], object: Object, rule
             Some((conflict, words)) => Err(Unjudged::Broken(Broken { words, operations: conflict.operations })),
         },
         Object::Counter => sums(history, ids, rules),
-        // A text is taken apart where it is asked what it shows, and locks show nothing that somebody put there.
+        // Text reads are checked when they are decomposed into their writes, and locks return no written values.
         Object::Text | Object::Mutex | Object::FencedLock | Object::Registers | Object::Named => Ok(()),
     }
 }
 
-/// A swap writes only where what it expected can have been there.
+/// Checks a register. A compare-and-set can write only if its expected value is itself possible.
 fn register(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(), Broken> {
     let mut there: FastSet<&Value> = FastSet::default();
     there.insert(&rules.init);
@@ -59,13 +59,13 @@ fn register(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(),
     match seen {
         None => Ok(()),
         Some(id) => {
-            let words = format!("{}, but nobody can have written that value", describe(history, id));
+            let words = format!("{}, but no operation could have written that value", describe(history, id));
             Err(Broken { words, operations: vec![id] })
         }
     }
 }
 
-/// Every element that somebody saw was put there by a call that did not fail.
+/// Checks that every element read was added by an operation that did not fail.
 fn elements(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(), Broken> {
     let mut there: FastSet<&Value> = rules.init.items().unwrap_or_default().iter().collect();
     let operations = || ids.iter().map(|id| (*id, history.operation(*id)));
@@ -80,7 +80,7 @@ fn elements(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(),
     Ok(())
 }
 
-/// Every sum that was read is one of some of the amounts that were added.
+/// Checks that every counter value read is the sum of some subset of the increments.
 fn sums(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(), Unjudged> {
     let amounts = ids.iter().map(|id| history.operation(*id));
     let amounts = amounts.filter(|operation| operation.kind == Kind::Add && operation.outcome != Outcome::Fail);
@@ -92,17 +92,17 @@ fn sums(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(), Unj
             match sums.can_be(read) {
                 Some(true) => {}
                 Some(false) => {
-                    let words = format!("{}, but no sum of what was added is that", describe(history, *id));
+                    let words = format!("{}, but no subset of the increments has that sum", describe(history, *id));
                     return Err(Unjudged::Broken(Broken { words, operations: vec![*id] }));
                 }
-                None => return Err(Unjudged::Unknown("the amounts added have too many sums")),
+                None => return Err(Unjudged::Unknown("the increments have too many possible sums")),
             }
         }
     }
     Ok(())
 }
 
-/// The number that a read of a counter shows.
+/// Returns the value of a counter read. An absent counter is 0.
 pub(crate) fn read_sum(value: &Value) -> Option<i128> {
     if value.is_absent() { Some(0) } else { value.as_integer() }
 }

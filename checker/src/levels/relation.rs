@@ -1,8 +1,8 @@
-//! Session order and reads-from, and the causal order they make.
+//! Session order, the reads-from relation, and the causal order that they generate.
 //!
-//! A node is an operation that matters: a write that happened, or an answer that shows one. Each has a vector clock
-//! over sessions, so that "causally before" is one comparison. An operation of unknown outcome ends no session: it
-//! stands in one of its own, behind what its client had done before.
+//! A node is a relevant operation: a write that took effect, or a read that observed one. Each node has a vector clock
+//! over sessions, so a happens-before test is one comparison. An operation with an unknown outcome does not extend its
+//! client's session: it gets a session of its own, which follows the client's earlier operations.
 
 use super::Broken;
 use super::observed_writes::{Shown, Unrelated};
@@ -15,34 +15,34 @@ use crate::model::read_groups::NONE;
 use crate::model::rules::Rules;
 use crate::options::Options;
 
-/// Which answers show which writes, and what came causally before what.
+/// The reads-from and happens-before relations of a history.
 pub(crate) struct Relation<'a> {
     pub(crate) history: &'a History,
-    /// In an order that respects causality, unless that has a cycle.
+    /// The operation of each node, in an order that respects causality unless causality has a cycle.
     pub(crate) nodes: Vec<OperationId>,
     pub(crate) key: Vec<KeyId>,
     pub(crate) session: Vec<u32>,
-    /// Position in its session, from 1.
+    /// Each node's position in its session, starting at 1.
     pub(crate) index: Vec<u32>,
-    /// The node before it in its client's order.
+    /// Each node's predecessor in its client's program order.
     pub(crate) before: Vec<Node>,
-    /// The write it shows; `None` if it shows none.
+    /// The write that each node observed, or `None` if it observed none.
     pub(crate) shows: Vec<Option<Node>>,
-    /// Where an answer shows several writes, all of them: what was there at first or the write of the whole in front.
+    /// For reads that observe multiple writes, all of them, starting with the initial value or the last full overwrite.
     pub(crate) parts: FastMap<Node, Vec<Node>>,
-    /// For levels of one order: the write that must stand directly before. For an answer that is the last that it shows, for
-    /// an append that somebody saw what it was appended to.
+    /// For total-order levels: the write that must immediately precede each node. For a read, the last write it
+    /// observed; for an observed append, the write it was appended to.
     pub(crate) follows: Vec<Option<Node>>,
-    /// Two answers that show one append behind different texts: one order cannot have both.
+    /// Set if two reads have the same append after different predecessors, which no total order allows.
     pub(crate) clash: Option<Broken>,
     pub(crate) is_write: Vec<bool>,
     pub(crate) sessions: usize,
-    /// Writes of a key by session, in session order.
+    /// Each key's writes, grouped by session and in session order.
     pub(crate) writes: FastMap<KeyId, Vec<(u32, Vec<Node>)>>,
-    /// Failed swaps that tell only what the value was not: they stand nowhere here.
+    /// The number of failed swaps left out of the relation because they reveal only what the value was not.
     pub(crate) leaves_out: usize,
     clocks: Vec<u32>,
-    /// Nodes on a causal cycle, if there is one.
+    /// The nodes of a causal cycle, if there is one.
     pub(crate) cycle: Option<Vec<Node>>,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Relation<'a> {
         Self::build(history, options, false)
     }
 
-    /// With the writes of unknown outcome that nobody observed: a final dump may still show them.
+    /// Builds the relation including unobserved writes with an unknown outcome, which a final dump may still contain.
     pub(crate) fn of_all_writes(history: &'a History, options: &Options) -> Result<Self, Unrelated> {
         Self::build(history, options, true)
     }
@@ -67,11 +67,11 @@ impl<'a> Relation<'a> {
                 Object::Register => shown.relate_register(history, ids, &rules),
                 Object::Text => shown.relate_text(history, ids, &rules),
                 Object::GrowOnlySet => shown.relate_set(history, ids, &rules),
-                _ => Err(Unrelated::Unknown("it is not known which calls an answer of this object shows")),
+                _ => Err(Unrelated::Unknown("reads of this data type do not identify the writes they observed")),
             };
             match related {
                 Ok(()) => {}
-                // What nobody wrote is told before what is not known.
+                // A thin-air violation on a later key takes precedence over an unknown result.
                 Err(Unrelated::Unknown(words)) => unknown = unknown.or(Some(words)),
                 Err(thin_air) => return Err(thin_air),
             }
@@ -105,7 +105,7 @@ impl<'a> Relation<'a> {
         };
         relation.place(&matters)?;
         if relation.nodes.len().saturating_mul(relation.sessions) > options.budget.bytes / 4 {
-            return Err(Unrelated::Unknown("the vector clocks do not fit into the budget of memory"));
+            return Err(Unrelated::Unknown("the vector clocks exceed the memory budget"));
         }
         let mut node_of = vec![NONE; history.len()];
         for (node, id) in relation.nodes.iter().enumerate() {
@@ -122,7 +122,7 @@ impl<'a> Relation<'a> {
         Ok(relation)
     }
 
-    /// Puts the operations that matter into sessions.
+    /// Creates a node for each relevant operation and assigns it to a session.
     fn place(&mut self, matters: &[bool]) -> Result<(), Unrelated> {
         let mut ids: Vec<OperationId> = (0..self.history.len() as u32).filter(|id| matters[*id as usize]).collect();
         ids.sort_by_key(|id| {
@@ -135,7 +135,7 @@ impl<'a> Relation<'a> {
             let operation = self.history.operation(id);
             let (before, count, ended) = last[operation.client.0 as usize];
             if operation.invoke < ended {
-                return Err(Unrelated::Unknown("a client had two operations open at once"));
+                return Err(Unrelated::Unknown("a client had two concurrent operations"));
             }
             let node = self.nodes.len() as Node;
             self.nodes.push(id);
@@ -155,7 +155,8 @@ impl<'a> Relation<'a> {
         Ok(())
     }
 
-    /// In one order of a key, what an answer shows stands in one run: so each append follows what stands before it there.
+    /// In a total order of a key, the writes in one read are contiguous, so each append immediately follows its
+    /// predecessor in that read.
     fn put_appends_in_order(&mut self) {
         self.follows = self.shows.clone();
         let mut answers: Vec<Node> =
@@ -168,7 +169,7 @@ impl<'a> Relation<'a> {
                 match self.follows[append as usize].replace(before) {
                     Some(other) if other != before && self.clash.is_none() => {
                         let words = format!(
-                            "{}, and {}: one has {} behind {}, the other behind {}",
+                            "{}, and {}: one has {} after {}, the other after {}",
                             self.show(node),
                             self.show(first[&append]),
                             self.show(append),
@@ -185,7 +186,7 @@ impl<'a> Relation<'a> {
         }
     }
 
-    /// What a node read from; what was there at first is [`NONE`].
+    /// Returns the writes that a node read from. The initial value is `NONE`.
     pub(crate) fn reads(&self, node: Node) -> &[Node] {
         match self.parts.get(&node) {
             Some(parts) => parts,
@@ -193,7 +194,7 @@ impl<'a> Relation<'a> {
         }
     }
 
-    /// The latest of each session among what a node read from: with the order of sessions these stand for all.
+    /// Returns each session's latest write among those that a node read from. Session order implies the rest.
     pub(crate) fn latest_reads(&self, node: Node) -> Vec<Node> {
         let mut latest: FastMap<u32, Node> = FastMap::default();
         for read in self.reads(node).iter().copied().filter(|read| *read != NONE) {
@@ -207,7 +208,7 @@ impl<'a> Relation<'a> {
         latest
     }
 
-    /// The writes of the key of a node that lie at or before a position of their session.
+    /// Returns the writes of `key` at or before position `until(session)` in each session.
     pub(crate) fn writes_until(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
         let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
         of_key.iter().flat_map(move |(session, nodes)| {
@@ -229,7 +230,7 @@ impl<'a> Relation<'a> {
         }
     }
 
-    /// Vector clocks in causal order.
+    /// Computes the vector clocks in causal order, or records a cycle.
     fn tick(&mut self) {
         let count = self.nodes.len();
         let reads: Vec<(Node, Node)> = (0..count as Node)
@@ -267,17 +268,17 @@ impl<'a> Relation<'a> {
         }
     }
 
-    /// How far into a session this node has seen, itself included.
+    /// Returns the node's vector clock entry for `session`, which includes the node itself.
     pub(crate) fn seen(&self, node: Node, session: u32) -> u32 {
         self.clocks[node as usize * self.sessions + session as usize]
     }
 
-    /// Is `a` causally before `b`? The initial value is before everything.
+    /// Returns whether `a` causally precedes `b`. The initial value precedes everything.
     pub(crate) fn is_before(&self, a: Node, b: Node) -> bool {
         a != b && b != NONE && (a == NONE || self.seen(b, self.session[a as usize]) >= self.index[a as usize])
     }
 
-    /// The last write of a key in each session that lies at or before a position.
+    /// Returns each session's last write of `key` at or before position `until(session)`.
     pub(crate) fn last_writes(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
         let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
         of_key.iter().filter_map(move |(session, nodes)| {

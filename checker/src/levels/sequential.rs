@@ -1,7 +1,8 @@
-//! Sequential consistency: one order that respects each client's own order.
+//! Sequential consistency for register and text keys: one total order that respects every client's program order.
 //!
-//! Not local and NP-complete, so this is a search within the budget. Reads are taken as soon as they are legal. A
-//! write may replace another only once every answer that shows the other has been taken, which leaves little to try.
+//! The property is not local and is NP-complete to check, so this is a budgeted search. Reads are applied as soon as
+//! they are legal. A write may replace another only after all readers of the other have been applied, which leaves few
+//! choices.
 
 use super::relation::Relation;
 use super::topological::Node;
@@ -13,16 +14,16 @@ use crate::model::read_groups::NONE;
 use crate::options::Options;
 
 struct State {
-    /// How far each session has gone.
+    /// Each session's position.
     next: Vec<usize>,
-    /// The last write of each key.
+    /// The last write applied to each key.
     held: FastMap<KeyId, Node>,
-    /// Answers not yet taken, per write and, for the initial value, per key.
+    /// Readers not yet applied: per write here, and per key for the initial value.
     owed: Vec<u32>,
     owed_initial: FastMap<KeyId, u32>,
 }
 
-/// Judges the whole history; `None` if the budget ended.
+/// Checks the whole history. Returns `None` if the budget ran out.
 pub(crate) fn judge(relation: &Relation<'_>, options: &Options) -> Option<Result<Vec<OperationId>, Broken>> {
     if let Some(clash) = &relation.clash {
         return Some(Err(clash.clone()));
@@ -49,7 +50,7 @@ pub(crate) fn judge(relation: &Relation<'_>, options: &Options) -> Option<Result
     search.run(&clock)
 }
 
-/// How far each session has gone, and what each key holds.
+/// A memoization key: each session's position and each key's last write.
 type Place = (Vec<usize>, Vec<(KeyId, Node)>);
 
 struct Search<'a> {
@@ -57,14 +58,15 @@ struct Search<'a> {
     sessions: Vec<Vec<Node>>,
     state: State,
     seen: FastSet<Place>,
-    /// What was taken, and what its key held before.
+    /// The nodes applied so far, each with its key's previous last write.
     taken: Vec<(Node, Option<Node>)>,
     left: usize,
     states: u64,
 }
 
 impl Search<'_> {
-    /// Depth first without recursion: each frame holds the sessions still to try and how much was taken before it.
+    /// Runs an iterative depth-first search. Each frame holds the sessions still to try and the number of nodes applied
+    /// before it.
     fn run(&mut self, clock: &Clock) -> Option<Result<Vec<OperationId>, Broken>> {
         let mut frames: Vec<(Vec<u32>, usize)> = Vec::new();
         self.take_reads();
@@ -81,7 +83,7 @@ impl Search<'_> {
             {
                 return None;
             }
-            let (choices, mark) = frames.last_mut().expect("ends when it is empty");
+            let (choices, mark) = frames.last_mut().expect("the search returns when the last frame is popped");
             let mark = *mark;
             let choice = choices.pop();
             self.undo(mark);
@@ -92,7 +94,10 @@ impl Search<'_> {
                 }
                 frames.pop();
                 if frames.is_empty() {
-                    let words = "no one order fits every client's own; the farthest got stuck before these".to_string();
+                    let words =
+                        "no total order respects every client's program order; the longest attempt stopped before \
+                         these operations"
+                            .to_string();
                     return Some(Err(self.relation.broken(words, &farthest.1)));
                 }
                 continue;
@@ -112,11 +117,11 @@ impl Search<'_> {
         self.sessions[session as usize].get(self.state.next[session as usize]).copied()
     }
 
-    /// May this node come next?
+    /// Returns whether the node may be applied next.
     fn is_legal(&self, node: Node) -> bool {
         let at = node as usize;
         let key = self.relation.key[at];
-        // An operation of unknown outcome has a session of its own, behind what its client had done.
+        // An operation with an unknown outcome has its own session, but must follow its client's earlier operations.
         let before = self.relation.before[at];
         if before != NONE {
             let session = self.relation.session[before as usize] as usize;
@@ -128,7 +133,7 @@ impl Search<'_> {
         if self.relation.follows[at].is_some_and(|shown| shown != held) {
             return false;
         }
-        // A swap is itself one of the answers that show what it replaces.
+        // A swap is itself one of the readers of the write it replaces.
         let own = u32::from(self.relation.follows[at].is_some());
         let owed = if held == NONE {
             self.state.owed_initial.get(&key).copied().unwrap_or(0)
@@ -141,7 +146,7 @@ impl Search<'_> {
     fn choices(&self) -> Vec<u32> {
         let legal = |session: &u32| self.next_of(*session).is_some_and(|node| self.is_legal(node));
         let mut choices: Vec<u32> = (0..self.sessions.len() as u32).filter(legal).collect();
-        // Tried from the back: what was called first comes last.
+        // Choices are popped from the end, so put the earliest invocation last.
         choices.sort_by_key(|session| std::cmp::Reverse(self.next_of(*session)));
         choices
     }
@@ -169,7 +174,7 @@ impl Search<'_> {
     }
 
     fn take(&mut self, session: u32) {
-        let node = self.next_of(session).expect("a legal choice");
+        let node = self.next_of(session).expect("the chosen session has a next node");
         let key = self.relation.key[node as usize];
         let before = self.state.held.get(&key).copied();
         if let Some(owed) = self.owed_mut(node) {
@@ -185,7 +190,7 @@ impl Search<'_> {
 
     fn undo(&mut self, mark: usize) {
         while self.taken.len() > mark {
-            let (node, before) = self.taken.pop().expect("longer than the mark");
+            let (node, before) = self.taken.pop().expect("more than `checkpoint` nodes are applied");
             let key = self.relation.key[node as usize];
             match before {
                 Some(before) => self.state.held.insert(key, before),

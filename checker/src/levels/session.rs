@@ -1,10 +1,10 @@
 //! The four session guarantees.
 //!
-//! Each says that an answer must show some write or a newer one. "Older" is what is certain: the initial value, or a
-//! write causally before. Sessions are walked once, in an order that respects causality. Where an answer shows several
-//! writes (a text, the elements of a set), each of them is due to whoever must not read less.
+//! Each requires a read to return a certain write or a newer one. A value counts as older only if that is certain: it
+//! is the initial value, or a causally earlier write. Sessions are traversed once, in an order that respects causality.
+//! If a read observes multiple writes (appended text, or set elements), each of them is required of later reads.
 //!
-//! Source: Terry et al., *Session guarantees for weakly consistent replicated data* (PDIS 1994).
+//! See Terry et al., *Session guarantees for weakly consistent replicated data* (PDIS 1994).
 
 use super::Broken;
 use super::relation::Relation;
@@ -13,18 +13,18 @@ use crate::history::KeyId;
 use crate::history::value::{FastMap, FastSet};
 use crate::model::read_groups::NONE;
 
-/// Calls `each` with every node in the order of invocation and what it read from.
+/// Calls `each` with every node, in invocation order, and the writes it read from.
 fn walk<'a>(
     relation: &'a Relation<'_>,
     mut each: impl FnMut(Node, &'a [Node]) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     if let Some(cycle) = &relation.cycle {
-        return Err(relation.broken("these each came causally before the next, in a circle".to_string(), cycle));
+        return Err(relation.broken("these operations form a causal cycle".to_string(), cycle));
     }
     (0..relation.nodes.len() as Node).try_for_each(|node| each(node, relation.reads(node)))
 }
 
-/// Every one of these is due: the answer must show it or something newer.
+/// Checks that the read `node` returns each of the `required_writes` or something newer.
 fn demand(relation: &Relation<'_>, node: Node, dues: impl Iterator<Item = Node>, why: &str) -> Result<(), Broken> {
     const FEW: usize = 8;
     let reads = relation.reads(node);
@@ -42,15 +42,15 @@ fn place(relation: &Relation<'_>, node: Node) -> (u32, KeyId) {
     (relation.session[node as usize], relation.key[node as usize])
 }
 
-/// A client sees its own writes.
+/// Checks that a client sees its own writes.
 pub(crate) fn read_your_writes(relation: &Relation<'_>) -> Result<(), Broken> {
     let mut own: FastMap<(u32, KeyId), Vec<Node>> = FastMap::default();
     walk(relation, |node, reads| {
         let place = place(relation, node);
         if let (false, Some(dues)) = (reads.is_empty(), own.get(&place)) {
-            // Where writes replace each other the last stands for all.
+            // If writes overwrite each other, only the last one needs checking.
             let first = if relation.parts.contains_key(&node) { 0 } else { dues.len() - 1 };
-            demand(relation, node, dues[first..].iter().copied(), "its client had written before")?;
+            demand(relation, node, dues[first..].iter().copied(), "the same client had written earlier")?;
         }
         if relation.is_write[node as usize] {
             own.entry(place).or_default().push(node);
@@ -59,12 +59,13 @@ pub(crate) fn read_your_writes(relation: &Relation<'_>) -> Result<(), Broken> {
     })
 }
 
-/// A client never reads something older than it has read.
+/// Checks that a client never reads an older value than one it has already read.
 pub(crate) fn monotonic_reads(relation: &Relation<'_>) -> Result<(), Broken> {
-    // Per client and key the last write shown from each session; earlier ones of that session are older still.
+    // For each client and key, the latest write observed from each session. That session's earlier writes are older
+    // still.
     let mut read: FastMap<(u32, KeyId), FastMap<u32, Node>> = FastMap::default();
     let mut parts: FastMap<(u32, KeyId), FastSet<Node>> = FastMap::default();
-    let why = "its client had already read something newer";
+    let why = "the same client had already read a newer write";
     walk(relation, |node, reads| {
         let place = place(relation, node);
         let shown = reads.iter().copied().filter(|read| *read != NONE);
@@ -88,7 +89,7 @@ pub(crate) fn monotonic_reads(relation: &Relation<'_>) -> Result<(), Broken> {
     })
 }
 
-/// What clients have read from each session, and how far into it.
+/// For each reading session, the furthest position it has observed in each writing session.
 #[derive(Default)]
 struct Reach(FastMap<u32, FastMap<u32, u32>>);
 
@@ -106,21 +107,21 @@ impl Reach {
     }
 }
 
-/// The writes of one client are seen in its order.
+/// Checks that a client's writes become visible in the order it issued them.
 pub(crate) fn monotonic_writes(relation: &Relation<'_>) -> Result<(), Broken> {
     let mut reach = Reach::default();
-    let why = "its client had read a later write of the client of this";
+    let why = "the same client had observed a later write from the session that issued this one";
     walk(relation, |node, reads| {
         if reads.is_empty() {
             return Ok(());
         }
         let several = relation.parts.contains_key(&node);
         if several {
-            // One answer may show the later and lack the earlier.
+            // A single read may contain the later write and omit the earlier one.
             reach.add(relation, node, reads);
         }
         let until: FastMap<u32, u32> = reach.of(relation.session[node as usize]).into_iter().collect();
-        // What came before the latest write that was read, not that write itself.
+        // Require the writes before the latest one that was read, not that write itself.
         let before = |author: u32| until.get(&author).map_or(0, |until| until - 1);
         let key = relation.key[node as usize];
         if several {
@@ -132,9 +133,9 @@ pub(crate) fn monotonic_writes(relation: &Relation<'_>) -> Result<(), Broken> {
     })
 }
 
-/// A write is seen only together with what its client had read before.
+/// Checks that a write is visible only together with the writes that its client had read before.
 pub(crate) fn writes_follow_reads(relation: &Relation<'_>) -> Result<(), Broken> {
-    // What each client read of each key, with its own position at that time, repeats left out.
+    // The writes that each client read from each key, with its session position at the time. Repeats are omitted.
     let mut read: FastMap<(u32, KeyId), Vec<(u32, Node)>> = FastMap::default();
     let mut known: FastSet<(u32, Node)> = FastSet::default();
     walk(relation, |node, reads| {
@@ -164,7 +165,7 @@ pub(crate) fn writes_follow_reads(relation: &Relation<'_>) -> Result<(), Broken>
         for (author, until) in reach.of(relation.session[node as usize]) {
             let list = read.get(&(author, relation.key[node as usize])).map(Vec::as_slice).unwrap_or_default();
             let dues = list[..list.partition_point(|(at, _)| *at < until)].iter().map(|(_, due)| *due);
-            demand(relation, node, dues, "its client had read a write that followed a read of this")?;
+            demand(relation, node, dues, "the same client had observed a write that followed a read of this one")?;
         }
         reach.add(relation, node, reads);
         Ok(())

@@ -1,11 +1,13 @@
-//! How stale reads were: by how long, and by how many versions.
+//! Read staleness, measured in time and in versions.
 //!
-//! A read that shows write `w` is stale by `t` if some write that began after `w` had ended was itself over `t` before
-//! the read began; `t` is the largest such. It is stale by `k` versions if `k` writes lie wholly between `w` and the
-//! read. Both are what is certain, so concurrent writes do not count. The smallest `D` for which a key would be
-//! linearizable had every read begun `D` earlier is found by bisection over the zone test.
+//! A read that returns write `w` is stale by time `t` if some write that began after `w` completed had itself completed
+//! `t` before the read began; `t` is the largest such value. It is stale by `k` versions if `k` writes lie entirely
+//! between `w` and the read. Both are lower bounds, because concurrent writes do not count.
 //!
-//! Source: Golab, Li, Shah, *Analyzing consistency properties for fun and profit* (PODC 2011).
+//! Delta-atomicity is the smallest `D` for which a key would be linearizable if every read had begun `D` earlier. It is
+//! found by binary search with the zone test.
+//!
+//! See Golab, Li and Shah, *Analyzing consistency properties for fun and profit* (PODC 2011).
 
 use std::fmt::Write;
 
@@ -17,29 +19,29 @@ use crate::model::read_groups::{Clusters, NONE};
 use crate::model::rules::Rules;
 use crate::options::Options;
 
-/// How stale the reads of a history were.
+/// Staleness statistics for the reads of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Staleness {
-    /// Reads that were measured.
+    /// The number of reads measured.
     pub reads: u64,
-    /// Reads of keys on which answers do not name their writes.
+    /// The number of reads not measured, because reads of their key do not identify their writes.
     pub unmeasured: u64,
-    /// By how long each stale read was stale, ascending; fresh reads are left out.
+    /// The staleness of each stale read in time, ascending. Fresh reads are omitted.
     pub times: Vec<Time>,
-    /// By how many versions each stale read was stale, ascending; fresh reads are left out.
+    /// The staleness of each stale read in versions, ascending. Fresh reads are omitted.
     pub versions: Vec<u32>,
-    /// The smallest `D` with which every measured key would be linearizable, if there is one.
+    /// The smallest `D` for which every measured key would be linearizable, if there is one.
     pub delta: Option<Time>,
 }
 
 impl Staleness {
-    /// The share of reads, in parts per million, that were stale by more than `t`.
+    /// Returns the fraction of reads that were stale by more than time `t`, in parts per million.
     pub fn ppm_older_than(&self, t: Time) -> u64 {
         let older = self.times.len() - self.times.partition_point(|time| *time <= t);
         older as u64 * 1_000_000 / self.reads.max(1)
     }
 
-    /// The share of reads, in parts per million, that were stale by more than `k` versions.
+    /// Returns the fraction of reads that were stale by more than `k` versions, in parts per million.
     pub fn ppm_behind(&self, k: u32) -> u64 {
         let behind = self.versions.len() - self.versions.partition_point(|versions| *versions <= k);
         behind as u64 * 1_000_000 / self.reads.max(1)
@@ -50,15 +52,15 @@ impl Staleness {
         let share = |ppm: u64| format!("{}.{:04}%", ppm / 10_000, ppm % 10_000);
         let at = |percent: usize| self.times.get(self.times.len() * percent / 100).or(self.times.last()).copied();
         let _ = writeln!(text, "staleness of {} reads ({} not measured)", self.reads, self.unmeasured);
-        let _ = writeln!(text, "  stale at all      {}", share(self.ppm_behind(0)));
+        let _ = writeln!(text, "  stale reads       {}", share(self.ppm_behind(0)));
         if let (Some(median), Some(p99), Some(most)) = (at(50), at(99), self.times.last()) {
             let (median, p99, most) = (clock.show(median), clock.show(p99), clock.show(*most));
-            let _ = writeln!(text, "  stale reads by    median {median}, 99% {p99}, most {most}");
+            let _ = writeln!(text, "  stale by          median {median}, p99 {p99}, max {most}");
             let more = [0, 1, 2, 5, 10].map(|k| format!("P(> {k} versions) {}", share(self.ppm_behind(k))));
             let _ = writeln!(text, "  {}", more.join("  "));
         }
         let delta = match self.delta {
-            Some(delta) => format!("{} earlier reads would make every key linearizable", clock.show(delta)),
+            Some(delta) => format!("every key would be linearizable if reads began {} earlier", clock.show(delta)),
             None => "no shift of the reads makes every key linearizable".to_string(),
         };
         let _ = writeln!(text, "  delta-atomicity   {delta}");
@@ -82,7 +84,7 @@ impl Staleness {
     }
 }
 
-/// Measures every key.
+/// Measures staleness over all keys.
 pub fn measure(history: &History, options: &Options) -> Staleness {
     let rules = Rules { eventual_too: true, ..options.rules() };
     let by_key = history.by_key();
@@ -108,7 +110,7 @@ fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
         let unmeasured = ids.iter().filter(is_read).count() as u64;
         return Staleness { unmeasured, delta: Some(0), ..Staleness::default() };
     };
-    // Writes by start, with the smallest end from each on; and all ends.
+    // Sort the writes by start time, and compute the earliest end time of each suffix.
     let writes = clusters.all.iter().filter(|cluster| cluster.live && cluster.writer != NONE);
     let mut writes: Vec<(Time, Time)> =
         writes.map(|cluster| history.operation(cluster.writer)).map(|write| (write.invoke, write.end())).collect();
@@ -118,7 +120,7 @@ fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
         smallest_end[at] = smallest_end[at + 1].min(writes[at].1);
     }
     let mut staleness = Staleness { delta: delta(history, ids, &clusters), ..Staleness::default() };
-    // (start of the read, first write that began after its write had ended)
+    // For each stale read: its start time, and the index of the first write that began after its own write completed.
     let mut reads: Vec<(Time, usize)> = Vec::new();
     for (id, cluster) in ids.iter().zip(&clusters.of).filter(|(id, cluster)| **cluster != NONE && is_read(id)) {
         staleness.reads += 1;
@@ -137,7 +139,8 @@ fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Staleness {
     staleness
 }
 
-/// For each read how many writes from its first on were over before it began: a sweep with a tree of counts.
+/// Counts, for each read, the writes from its index onward that completed before it began. Sweeps over time with a
+/// Fenwick tree.
 fn versions_behind(writes: &[(Time, Time)], mut reads: Vec<(Time, usize)>) -> Vec<u32> {
     let mut by_end: Vec<(Time, usize)> = writes.iter().enumerate().map(|(at, (_, end))| (*end, at)).collect();
     by_end.sort_unstable();
@@ -164,15 +167,16 @@ fn versions_behind(writes: &[(Time, Time)], mut reads: Vec<(Time, usize)>) -> Ve
     versions
 }
 
-/// The smallest shift of read starts with which the key is linearizable.
+/// Returns the smallest shift of read start times that makes the key linearizable.
 fn delta(history: &History, ids: &[OperationId], clusters: &Clusters) -> Option<Time> {
     if register::judge(history, ids, clusters, false).is_ok() {
         return Some(0);
     }
     let mut own = history.subset(ids);
     let positions: Vec<OperationId> = (0..ids.len() as OperationId).collect();
-    // The clusters name operations of the whole history; those of the subset are numbered by position.
-    let clusters = clusters.renumbered(|id| ids.binary_search(&id).expect("an operation of this key") as OperationId);
+    // The clusters use ids from the full history, but the subset numbers its operations by position.
+    let clusters =
+        clusters.renumbered(|id| ids.binary_search(&id).expect("the operation belongs to this key") as OperationId);
     let first = own.operations().iter().map(|operation| operation.invoke).min()?;
     let last = own.operations().iter().map(|operation| operation.invoke).max()?;
     let starts: Vec<Time> = own.operations().iter().map(|operation| operation.invoke).collect();

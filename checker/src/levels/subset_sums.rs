@@ -1,15 +1,15 @@
-//! The sums that some of many amounts can have.
+//! Subset sums of counter increments.
 
 use crate::history::value::FastSet;
 
-/// As many sums are told apart at most: amounts are mostly small numbers, and then there are few.
+/// Maximum number of distinct sums tracked. Increments are usually small, so there are usually few.
 const SUMS_MAX: usize = 1 << 18;
 
-/// Every sum of a base and some of the amounts.
+/// All values of a base plus any subset of the increments.
 pub(crate) struct Sums {
     least: i128,
     most: i128,
-    /// All of them, unless they are too many.
+    /// Every possible sum, or `None` if there are too many.
     all: Option<FastSet<i128>>,
 }
 
@@ -29,7 +29,7 @@ impl Sums {
         sums
     }
 
-    /// Is this one of them? `None` if that cannot be told.
+    /// Returns whether `sum` is possible, or `None` if that cannot be decided.
     pub(crate) fn can_be(&self, sum: i128) -> Option<bool> {
         match &self.all {
             _ if sum < self.least || sum > self.most => Some(false),

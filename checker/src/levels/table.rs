@@ -1,58 +1,59 @@
-//! Which level means something for which object, and how it is judged there.
+//! The table of which consistency levels are defined for which data type, and how each is checked.
 //!
-//! One table says all: what is no row of an object is not defined for it, whoever asks. Levels are asked of whole histories,
-//! so of keys that are different objects those levels are defined that are for each of them.
+//! A level without an entry for a data type is undefined for it. Levels apply to a whole history, so if its keys have
+//! different types, only the levels common to all of them are defined.
 
 use super::Level;
 use crate::history::{History, KeyId, Kind, OperationId};
 use crate::model::ModelKind;
 
-/// What a key is, as far as levels differ.
+/// The data type of a key, to the extent that it affects which levels apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object {
-    /// Written, read and swapped.
+    /// A register with read, write and compare-and-set.
     Register,
-    /// A register that is also appended to.
+    /// A register that also supports append.
     Text,
-    /// Several registers that transactions read and write. Of them only one order in real time is asked for; the levels of
-    /// transactions are [`crate::txn`]'s.
+    /// Multiple registers accessed by transactions. Only linearizability is defined here; for isolation levels see the
+    /// transaction checker.
     Registers,
-    /// A set that nothing is removed from.
+    /// A set without removals.
     GrowOnlySet,
-    /// A set.
+    /// A set with removals.
     Set,
     /// A counter.
     Counter,
-    /// A queue, first in, first out.
+    /// A FIFO queue.
     Queue,
-    /// A queue in any order.
+    /// A queue that delivers in any order.
     UnorderedQueue,
-    /// A queue of which only the end is judged.
+    /// A queue for which only eventual delivery is checked.
     TotalQueue,
     /// A lock.
     Mutex,
-    /// A lock with tokens.
+    /// A lock with fencing tokens.
     FencedLock,
-    /// No object, but a question: no level is defined for it.
+    /// A workload with its own checker, such as `unique-ids` or `kafka`. No level is defined for it.
     Named,
 }
 
-/// How a level of an object is judged.
+/// The method used to check a level for a data type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// As every key was: one order that respects real time.
+    /// The per-key linearizability check: a total order that respects real time.
     RealTime,
-    /// By reads-from, where each answer names the writes it came from; else by search, one order of the whole history.
+    /// One total order of the whole history. Uses reads-from if every read identifies its writes, and otherwise a
+    /// search.
     OneOrder,
-    /// The same key by key.
+    /// Like `OneOrder`, but for each key separately.
     OrderPerKey,
-    /// By session order and reads-from.
+    /// Session order and the reads-from relation.
     ReadsFrom,
-    /// Does every answer show what somebody wrote?
+    /// Checks that every value read was written.
     Origin,
-    /// The same, and do final reads show all that was acknowledged?
+    /// Like `Origin`, and also checks that final reads include every acknowledged write.
     FinalReads,
-    /// Did everything that went in come out?
+    /// Checks that every enqueued element was dequeued.
     TotalQueue,
 }
 
@@ -72,10 +73,10 @@ const ORDERS: [(Level, How); 3] =
 
 const ONE_ORDER: [(Level, How); 2] = [(Level::Linearizable, RealTime), (Level::Sequential, OneOrder)];
 
-/// A level, and how it is judged there.
+/// A level and the method that checks it.
 type Cell = (Level, How);
 
-/// The cells that are defined, as lists that belong together.
+/// The defined levels of each data type, as groups of entries.
 const CELLS: [(Object, &[&[Cell]]); 11] = [
     (Object::Register, &[&ORDERS, &CAUSAL, &[(Level::NoThinAir, Origin)]]),
     (Object::Text, &[&ORDERS, &CAUSAL, &[(Level::NoThinAir, Origin)]]),
@@ -91,7 +92,7 @@ const CELLS: [(Object, &[&[Cell]]); 11] = [
 ];
 
 impl Object {
-    /// Those with levels of their own, in the order of the table.
+    /// The data types that have weaker levels, in table order.
     pub const ALL: [Object; 10] = [
         Object::Register,
         Object::Text,
@@ -105,12 +106,12 @@ impl Object {
         Object::FencedLock,
     ];
 
-    /// The name used in output.
+    /// Returns the name used in output.
     pub fn name(self) -> &'static str {
         match self {
             Object::Register => "register",
             Object::Text => "text with append",
-            Object::Registers => "several registers as one",
+            Object::Registers => "multi-register",
             Object::GrowOnlySet => "grow-only set",
             Object::Set => "set with removals",
             Object::Counter => "counter",
@@ -119,11 +120,11 @@ impl Object {
             Object::TotalQueue => "total queue",
             Object::Mutex => "mutex",
             Object::FencedLock => "fenced lock",
-            Object::Named => "a verdict with a name",
+            Object::Named => "workload with its own checker",
         }
     }
 
-    /// What the calls on one key are, judged as this model.
+    /// Returns the data type of one key's operations under `model`.
     pub(crate) fn of(history: &History, ids: &[OperationId], model: ModelKind) -> Self {
         match model.resolved(history, ids) {
             ModelKind::Auto | ModelKind::Register => Object::Register,
@@ -141,46 +142,46 @@ impl Object {
         }
     }
 
-    /// How this level is judged; `None` where it is not defined.
+    /// Returns the method that checks `level`, or `None` if the level is not defined for this type.
     pub fn how(self, level: Level) -> Option<How> {
         let (_, cells) = CELLS.iter().find(|(object, _)| *object == self)?;
         cells.iter().flat_map(|list| list.iter()).find(|(other, _)| *other == level).map(|(_, how)| *how)
     }
 }
 
-/// A level was asked for that is not defined for what a history is of.
+/// Error for a level that is not defined for a history's data type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is not defined for this model ({}); {}", .level.name(), .object.name(), named(.defined))]
 pub struct Undefined {
-    /// The level.
+    /// The requested level.
     pub level: Level,
-    /// What has no such level.
+    /// The data type that lacks the level.
     pub object: Object,
-    /// The levels that this history has.
+    /// The levels that are defined for the history.
     pub defined: Vec<Level>,
 }
 
 fn named(defined: &[Level]) -> String {
     let names: Vec<&str> = defined.iter().map(|level| level.name()).collect();
     if names.is_empty() {
-        "its keys have no level in common".to_string()
+        "the history's keys have no level in common".to_string()
     } else {
-        format!("defined are {}", names.join(", "))
+        format!("supported levels: {}", names.join(", "))
     }
 }
 
-/// The objects of a history, key by key.
+/// Returns the data type of each key.
 pub(crate) fn objects(history: &History, model: ModelKind) -> Vec<Object> {
     let by_key = history.by_key();
     (0..by_key.keys() as u32).map(|key| Object::of(history, by_key.of(KeyId(key)), model)).collect()
 }
 
-/// Is this level defined for all of these?
+/// Returns whether `level` is defined for all of `objects`.
 pub(crate) fn is_defined(objects: &[Object], level: Level) -> bool {
     objects.iter().all(|object| object.how(level).is_some())
 }
 
-/// Refuses a level that some key has not.
+/// Returns an error if `level` is not defined for some key of the history.
 pub fn defined(history: &History, model: ModelKind, level: Level) -> Result<(), Undefined> {
     let objects = objects(history, model);
     match objects.iter().find(|object| object.how(level).is_none()) {

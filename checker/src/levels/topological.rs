@@ -1,11 +1,11 @@
-//! Orders of nodes that respect edges.
+//! Topological sort with cycle extraction.
 
 use crate::history::value::FastMap;
 
-/// Number of a node; [`crate::cluster::NONE`] stands for the initial value.
+/// A node index. `NONE` stands for the initial value.
 pub(crate) type Node = u32;
 
-/// The nodes in an order that respects the edges, or the nodes of a cycle.
+/// Returns the nodes in topological order, or the nodes of a cycle as the error.
 pub(crate) fn topological(
     count: usize,
     edges: impl Iterator<Item = (Node, Node)> + Clone,
@@ -40,17 +40,17 @@ pub(crate) fn topological(
     if order.len() == count {
         return Ok(order);
     }
-    // Walk backwards along edges between nodes that are left until one comes up twice.
+    // Follow edges backward among the unsorted nodes until one repeats.
     let mut into: FastMap<Node, Node> = FastMap::default();
     for (from, to) in edges.filter(|(from, to)| waiting[*from as usize] > 0 && waiting[*to as usize] > 0) {
         into.insert(to, from);
     }
-    let mut node = *into.keys().min().expect("what is left has a cycle");
+    let mut node = *into.keys().min().expect("the unsorted nodes contain a cycle");
     let mut seen = Vec::new();
     while !seen.contains(&node) {
         seen.push(node);
         node = into[&node];
     }
-    let begin = seen.iter().position(|other| *other == node).expect("just found");
+    let begin = seen.iter().position(|other| *other == node).expect("the loop ended on a repeated node");
     Err(seen.split_off(begin))
 }

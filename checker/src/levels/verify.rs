@@ -1,5 +1,5 @@
-//! Verifies what is said of the levels: orders that respect each client's own, and calls that show that a level does not
-//! hold. Which definition belongs to which level stands here; the definitions themselves are with the certificates.
+//! Verifies the evidence for weaker levels: witness orders that respect program order, and the operations that refute a
+//! level. This module maps each level to its definition; the definitions are part of the certificate verifier.
 
 use super::{Ladder, Level};
 use crate::certificate::{Due, Record, Refusal, verify_sessions};
@@ -8,9 +8,10 @@ use crate::model::rules::Rules;
 use crate::options::Options;
 use crate::report::Verdict;
 
-/// Verifies what levels carry, without any of the code that found it; how many there were and held.
+/// Verifies each level's evidence independently of the code that found it. Returns the number of levels verified.
 ///
-/// Calls that are too many to try every order, and what texts show, are not counted and not refused.
+/// Evidence is skipped, neither counted nor rejected, if it has too many operations to try every order or concerns text
+/// keys.
 pub fn verify(history: &History, ladder: &Ladder, options: &Options) -> Result<usize, (Level, Refusal)> {
     let rules = Rules { eventual_too: true, ..options.rules() };
     let by_key = history.by_key();
@@ -30,16 +31,16 @@ pub fn verify(history: &History, ladder: &Ladder, options: &Options) -> Result<u
     verified.sum()
 }
 
-/// Do these calls show that a level does not hold? False where that cannot be told.
+/// Verifies that `calls` refute `level`. Returns false if that cannot be decided.
 fn refute(record: &Record<'_>, level: Level, calls: &[OperationId]) -> Result<bool, Refusal> {
-    // It has a certificate of its own, key by key.
+    // Linearizability has its own per-key certificates.
     if level == Level::Linearizable {
         return Ok(false);
     }
     record.are_known(calls)?;
     let is_shown = record.shows_thin_air(calls)
         || match level {
-            Level::Linearizable => unreachable!("it was sorted out"),
+            Level::Linearizable => unreachable!("handled above"),
             Level::Sequential => record.misses(calls, Due::Past) || record.disagrees(calls),
             Level::CausalConvergence => record.misses(calls, Due::Past) || record.disagrees(calls),
             Level::Causal => record.misses(calls, Due::Past),

@@ -1,22 +1,23 @@
-//! Failed compare-and-sets that tell only what the value was *not*, fitted into a witness.
+//! Inserts failed compare-and-sets, which only imply what the value was *not*, into a witness order.
 //!
-//! The zone test cannot hold "the value was not 3". But a witness order of everything else often has room: inside the
-//! interval of each such call there must be one place where the value differs. Taken in order of invocation, each goes
-//! to its earliest place, which leaves the most room for those after it. If one finds no place in this order another
-//! order may still have one, so the answer is then "not here", not "violation".
+//! The zones algorithm cannot express a constraint such as "the value was not 3". But a witness order of the other
+//! operations can often accommodate it: each such operation needs one position within its interval where the value
+//! differs. In invocation order, each is placed at its earliest position, which leaves the most freedom for the later
+//! ones. If one has no position in this order, it may still have one in another, so failure is inconclusive and not a
+//! violation.
 
 use crate::history::{History, OperationId, Time};
 use crate::model::rules::{Role, Rules, interval, role};
 
-/// The order with all the failed calls in it, or `None` if one of them finds no place in this order.
+/// Returns `order` with all the failed compare-and-sets inserted, or `None` if one of them has no valid position in it.
 pub(crate) fn insert(
     history: &History,
     order: &[OperationId],
     differ: &[OperationId],
     rules: &Rules,
 ) -> Option<Vec<OperationId>> {
-    // Gap g lies before order[g]. A call may go to gap g if no operation at or after g ended before it started, and
-    // none before g started after it ended.
+    // Gap g is the position before `order[g]`. An operation may go into gap g if no operation at or after g ended
+    // before it started, and none before g started after it ended.
     let mut by_end: Vec<(Time, usize)> =
         order.iter().enumerate().map(|(at, id)| (interval(history, *id).1, at)).collect();
     by_end.sort_unstable();
@@ -34,7 +35,7 @@ pub(crate) fn insert(
     let mut pending = differ.to_vec();
     pending.sort_unstable_by_key(|id| interval(history, *id).0);
     let (mut ended, mut first_gap) = (0, 0);
-    // Placed calls by end, so that a later call never goes before one that ended earlier.
+    // Track the inserted operations by end time, so that none is placed before one that ended before it started.
     let mut placed: Vec<(Time, usize, OperationId)> = Vec::new();
     let mut placed_by_end = std::collections::BinaryHeap::new();
     for id in pending {

@@ -1,9 +1,10 @@
-//! Making a counterexample small.
+//! Counterexample minimization.
 //!
-//! A search gives up at the first illegal return and hands over everything invoked until then. Leaving an operation
-//! out is allowed only if what is left still speaks for the whole key: no operation that stays may have observed it.
-//! Under that rule operations are taken out in ever smaller runs until no single one can go. What the near-linear judge
-//! hands over is small already, and has a story that its sentence tells.
+//! A search stops at the first illegal return and reports every operation invoked until then. An operation may be
+//! removed only if no remaining operation could have observed it, so that the rest is still a counterexample for the
+//! whole key. Under that rule, chunks of decreasing size are removed until no single operation can be. Counterexamples
+//! from the near-linear checkers are left alone: they are already small, and their explanation refers to their
+//! operations.
 
 use rayon::prelude::*;
 
@@ -14,17 +15,17 @@ use crate::linearizable::search::{self, Answer, Clock};
 use crate::options::{Budget, Options};
 use crate::report::{Anomaly, Conflict, KeyReport, Report};
 
-/// States that one trial may look at: a trial that needs more keeps its operations.
+/// State budget of one trial. If a trial exceeds it, the operations are kept.
 const TRIAL_STATES: u64 = 200_000;
 
-/// Makes the violation that a search found on one key as small as single removals can, or as the time of the budget
-/// allows; does nothing to other keys.
+/// Minimizes the counterexample that a search found on one key, until no single operation can be removed or the time
+/// budget runs out. Does nothing to other kinds of report.
 pub fn minimize(history: &History, report: &mut KeyReport, options: &Options) {
     let by_key = history.by_key();
     key(history, by_key.of(report.key), report, options, &clock(options, 1));
 }
 
-/// The same for every key of a report. They share the time of the budget, and those at one time its memory.
+/// Minimizes every key of a report. All keys share the time budget, and concurrent keys share the memory budget.
 pub(crate) fn minimize_all(history: &History, report: &mut Report, options: &Options) {
     let at_once = if options.parallel { rayon::current_num_threads().max(1) } else { 1 };
     let (by_key, clock) = (history.by_key(), clock(options, at_once));
@@ -56,7 +57,7 @@ fn key(history: &History, ids: &[OperationId], report: &mut KeyReport, options: 
     };
     let mut kept = violation.operations.clone();
     let mut run = kept.len().div_ceil(2);
-    // What is over costs no more trials: each would walk along the whole key before it noticed.
+    // Stop as soon as the budget is exhausted: each further trial would scan the whole key before noticing.
     let is_over = || clock.ended(0, 0).is_some();
     while !is_over() {
         let mut shrunk = false;

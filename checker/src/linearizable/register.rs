@@ -1,18 +1,19 @@
-//! The near-linear judge of a register key whose reads name their writes.
+//! The zones algorithm: a near-linear linearizability check for a register key whose reads are attributed to writes.
 //!
-//! Each cluster (a write and its observers) is a block of operations that must stand together; a compare-and-set that
-//! observed `a` and wrote `b` glues cluster `b` right behind cluster `a`, so chains of them form one block. Inside a
-//! block the order is given: write, its reads, the swap, its reads, ... A block `A` must come before a block `B` if
-//! some operation of `A` ends before some operation of `B` starts, that is if `f(A) < s(B)`, where `f` is the smallest
-//! end and `s` the largest start of a block. The key is linearizable exactly if no block is torn inside and that
-//! relation has no cycle, and a cycle always contains one of length two. So it is enough to look at pairs:
-//! forward zones (`f < s`) must not overlap, and no backward zone (`s <= f`) may lie strictly inside a forward one.
+//! The operations of a read group (a write and its observers) must be contiguous in any valid order. A compare-and-set
+//! that observed `a` and wrote `b` forces group `b` to follow group `a` directly, so a chain of them forms one block.
+//! The order within a block is fixed: the write, its reads, the swap, its reads, and so on. Block `A` must precede
+//! block `B` if some operation of `A` ends before some operation of `B` starts, that is, if `f(A) < s(B)`, where `f` is
+//! a block's earliest end and `s` its latest start. The key is linearizable if and only if no block's internal order
+//! contradicts real time and this relation is acyclic. Every cycle contains a cycle of length two, so checking pairs is
+//! enough: forward zones (`f < s`) must not overlap, and no backward zone (`s <= f`) may lie strictly inside a forward
+//! zone.
 //!
-//! Cost: one sort. Writes of unknown outcome have no end and cost nothing. Both answers come with their reason:
-//! a witness order, or the few operations that cannot be ordered.
+//! The cost is one sort. Writes with an unknown outcome have no end time and add no cost. Both verdicts come with a
+//! certificate: a witness order, or a few operations that cannot be ordered.
 //!
-//! Source: Gibbons, Korach, *Testing shared memories* (SIAM J. Comput. 1997), section 4; zones for compare-and-set
-//! chains are ours.
+//! See Gibbons and Korach, *Testing shared memories* (SIAM J. Comput. 1997), section 4. The extension to
+//! compare-and-set chains is specific to this project.
 
 use crate::history::value::FastSet;
 use crate::history::{History, OperationId, Outcome, Time};
@@ -20,7 +21,7 @@ use crate::model::read_groups::{Cluster, Clusters, INITIAL, NONE};
 use crate::model::rules::interval;
 use crate::report::{Anomaly, Conflict};
 
-/// A time with the operation it belongs to.
+/// The start or end time of an operation, with the operation's ID.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     at: Time,
@@ -29,19 +30,19 @@ struct Mark {
 
 const BEFORE_ALL: Mark = Mark { at: Time::MIN, by: NONE };
 
-/// Smallest end and largest start of the observers of one cluster.
+/// The earliest end and the latest start among the observers of one group.
 #[derive(Clone, Copy, Debug)]
 struct Reads {
     ends: Mark,
     starts: Mark,
 }
 
-/// One block as the zone test sees it.
+/// The zone of one block: the span between its earliest end and its latest start.
 #[derive(Clone, Copy, Debug)]
 struct Zone {
-    /// Smallest end.
+    /// The earliest end.
     f: Mark,
-    /// Largest start.
+    /// The latest start.
     s: Mark,
     root: u32,
 }
@@ -52,7 +53,8 @@ impl Zone {
     }
 }
 
-/// An operation that may show where its block stands; the initial value has no operation and is before everything.
+/// An operation that may serve as evidence of its block's position. The initial value has no operation and precedes
+/// everything.
 #[derive(Clone, Copy, Debug)]
 struct Telling {
     id: OperationId,
@@ -60,17 +62,18 @@ struct Telling {
     end: Time,
 }
 
-/// The shape of one key's blocks.
+/// The blocks of one key.
 struct Blocks<'a> {
     history: &'a History,
     ids: &'a [OperationId],
     clusters: &'a Clusters,
     reads: Vec<Reads>,
-    /// For each cluster the one that a compare-and-set glued behind it.
+    /// For each group, the group that a compare-and-set forces to follow it, or `NONE`.
     next: Vec<u32>,
 }
 
-/// Judges one key. `Ok` holds a witness order of the live operations if one was asked for.
+/// Checks one key. On success, returns a witness order of the live operations if `witness` is set, otherwise an empty
+/// list.
 pub(crate) fn judge(
     history: &History,
     ids: &[OperationId],
@@ -85,7 +88,7 @@ pub(crate) fn judge(
             return Err(blocks.conflict(&pair[0], &pair[1]));
         }
     }
-    // The position of a backward zone: its largest start, or the end of the forward zone around that.
+    // A backward zone is positioned at its latest start, or at the end of the forward zone that contains that time.
     let mut backward_at = Vec::with_capacity(backward.len());
     for zone in &backward {
         let around = forward[..forward.partition_point(|other| other.f.at < zone.s.at)].last();
@@ -106,7 +109,8 @@ pub(crate) fn judge(
     Ok(blocks.witness(order.into_iter().map(|(_, _, root)| root)))
 }
 
-/// By smallest end. A record is mostly in the order of returns, so zones are at their places or a few before them.
+/// Sorts zones by earliest end. A history is mostly in return order, so the zones are nearly sorted: use insertion
+/// sort, and fall back to a full sort if it takes too many steps.
 fn sort_by_end(zones: &mut [Zone]) {
     const STEPS_EACH_MAX: usize = 8;
     let mut steps_left = zones.len() * STEPS_EACH_MAX;
@@ -155,7 +159,7 @@ impl<'a> Blocks<'a> {
     fn swapped_twice(&self, (one, other): (u32, u32)) -> Conflict {
         let swap = &self.clusters.all[other as usize];
         let mut operations = vec![self.clusters.all[one as usize].writer, swap.writer];
-        // What the two swaps stand on: the write, or the chain of swaps that ends in it.
+        // Add the operations that both swaps depend on: the write, or the chain of swaps back to it.
         let mut cluster = swap.source;
         while cluster != NONE && self.clusters.all[cluster as usize].writer != NONE {
             let Cluster { writer, source, .. } = self.clusters.all[cluster as usize];
@@ -169,7 +173,7 @@ impl<'a> Blocks<'a> {
         Conflict { anomaly: Anomaly::SwappedTwice, operations }
     }
 
-    /// All zones, forward ones first, or what tears a block.
+    /// Returns the forward zones and the backward zones, or the conflict within a block.
     fn zones(&self) -> Result<(Vec<Zone>, Vec<Zone>), Conflict> {
         let (mut forward, mut backward) = (Vec::new(), Vec::new());
         let mut walked = 0usize;
@@ -181,11 +185,12 @@ impl<'a> Blocks<'a> {
             if zone.is_forward() { forward.push(zone) } else { backward.push(zone) }
         }
         let live = self.clusters.all.iter().filter(|cluster| cluster.live).count();
-        assert!(walked <= live, "each cluster belongs to one block");
+        assert!(walked <= live, "each read group belongs to exactly one block");
         if walked < live { Err(self.cycle()) } else { Ok((forward, backward)) }
     }
 
-    /// Walks the levels of one block: no operation may end before one of an earlier level starts.
+    /// Computes the zone of one block level by level, checking that no operation ends before an operation of an earlier
+    /// level starts.
     fn zone(&self, root: u32, walked: &mut usize) -> Result<Zone, Conflict> {
         let mut zone = Zone { f: Mark { at: Time::MAX, by: NONE }, s: BEFORE_ALL, root };
         let mut cluster = root;
@@ -220,14 +225,15 @@ impl<'a> Blocks<'a> {
         Ok(())
     }
 
-    /// An operation of a later level (`later`) that ended before one of an earlier level (`earlier`) began.
+    /// Builds the conflict in which an operation of a later level (`later`) ended before one of an earlier level
+    /// (`earlier`) started.
     fn torn(&self, root: u32, earlier: OperationId, later: OperationId) -> Conflict {
         let mut operations = vec![later, earlier];
         self.add_writers(root, &[later, earlier], &mut operations);
         Conflict { anomaly: Anomaly::Torn, operations }
     }
 
-    /// Compare-and-sets that only stand on each other.
+    /// Builds the conflict for a cycle of compare-and-sets that depend only on each other.
     fn cycle(&self) -> Conflict {
         let mut seen = vec![false; self.clusters.all.len()];
         for (number, cluster) in self.clusters.all.iter().enumerate() {
@@ -240,7 +246,7 @@ impl<'a> Blocks<'a> {
             }
         }
         let first = self.clusters.all.iter().zip(&seen).position(|(cluster, seen)| cluster.live && !seen);
-        let first = first.expect("a live cluster was not walked") as u32;
+        let first = first.expect("some live read group was not visited") as u32;
         let mut operations = Vec::new();
         let mut walk = first;
         loop {
@@ -253,10 +259,10 @@ impl<'a> Blocks<'a> {
         }
     }
 
-    /// Two blocks that must each come before the other: the fewest operations that show it.
+    /// Builds the smallest conflict that shows that two blocks must each precede the other.
     fn conflict(&self, a: &Zone, b: &Zone) -> Conflict {
-        // In each block one operation that ended early and one that began late; the write belongs to the explanation
-        // anyway, and one operation may do for both.
+        // From each block, choose one operation that ended early and one that started late. The write is part of the
+        // explanation anyway, and one operation may serve as both.
         let (of_a, of_b) = (self.telling(a), self.telling(b));
         let pairs =
             |of: [Telling; 3]| of.into_iter().flat_map(move |early| of.into_iter().map(move |late| (early, late)));
@@ -283,7 +289,7 @@ impl<'a> Blocks<'a> {
         Conflict { anomaly: Anomaly::Overlap, operations }
     }
 
-    /// The write of a block, the operation that ended first and the one that began last.
+    /// Returns a block's first write, the operation that ended first, and the operation that started last.
     fn telling(&self, zone: &Zone) -> [Telling; 3] {
         [self.clusters.all[zone.root as usize].writer, zone.f.by, zone.s.by].map(|id| {
             let (start, end) = if id == NONE { (Time::MIN, Time::MIN) } else { interval(self.history, id) };
@@ -291,7 +297,7 @@ impl<'a> Blocks<'a> {
         })
     }
 
-    /// Adds, for each writer of unknown outcome, an observer that shows that it happened.
+    /// For each writer with an unknown outcome, adds an observer that proves that it took effect.
     fn add_observers(&self, operations: &mut Vec<OperationId>) {
         let unknown = |id: &OperationId| self.history.operation(*id).outcome == Outcome::Unknown;
         let writers: Vec<OperationId> = operations.iter().copied().filter(unknown).collect();
@@ -304,7 +310,7 @@ impl<'a> Blocks<'a> {
         dedup_in_order(operations);
     }
 
-    /// Does one of these operations, which surely happened, stand on this cluster?
+    /// Returns whether one of `operations` with a known outcome depends on this group.
     fn is_shown_by(&self, mut cluster: u32, operations: &[OperationId]) -> bool {
         let happened = |id: &&OperationId| self.history.operation(**id).outcome != Outcome::Unknown;
         let on: FastSet<u32> = operations.iter().filter(happened).map(|id| self.cluster_of(*id)).collect();
@@ -318,9 +324,10 @@ impl<'a> Blocks<'a> {
         false
     }
 
-    /// The nearest operation that surely happened and saw this cluster, behind the swaps through which it saw it.
+    /// Returns a path to the nearest operation with a known outcome that observed this group: the intermediate swaps,
+    /// then that operation.
     ///
-    /// Two swaps may stand on one cluster here, so `next` is not enough: this looks at every live cluster.
+    /// Two swaps may depend on the same group here, so `next` is not enough and all live groups are scanned.
     fn path_to_observer(&self, from: u32) -> Vec<OperationId> {
         let mut reached = FastSet::from_iter([from]);
         let mut queue = std::collections::VecDeque::from([(from, Vec::new())]);
@@ -339,10 +346,10 @@ impl<'a> Blocks<'a> {
                 }
             }
         }
-        unreachable!("a write of unknown outcome is live only if something observed it")
+        unreachable!("a write with an unknown outcome is live only if it was observed")
     }
 
-    /// Adds the writers on which these operations of one block stand: the root, and the swaps up to their levels.
+    /// Adds the writers that the given operations of one block depend on: the root, and the swaps up to their levels.
     fn add_writers(&self, root: u32, of: &[OperationId], operations: &mut Vec<OperationId>) {
         let mut wanted: Vec<u32> = of.iter().filter(|id| **id != NONE).map(|id| self.cluster_of(*id)).collect();
         let mut cluster = root;
@@ -357,14 +364,14 @@ impl<'a> Blocks<'a> {
         dedup_in_order(operations);
     }
 
-    /// The cluster of an operation; only asked when a violation is explained.
+    /// Returns the group of an operation. This is a linear scan, used only to explain a violation.
     fn cluster_of(&self, id: OperationId) -> u32 {
-        let at = self.ids.iter().position(|other| *other == id).expect("an operation of this key");
+        let at = self.ids.iter().position(|other| *other == id).expect("the operation belongs to this key");
         self.clusters.of[at]
     }
 
     fn witness(&self, roots: impl Iterator<Item = u32>) -> Vec<OperationId> {
-        // Counting sort by rank of cluster; inside a cluster the writer comes first, then observers by start.
+        // Counting sort by group rank. Within a group the writer comes first, then the observers by start time.
         let mut rank_of = vec![NONE; self.clusters.all.len()];
         let mut rank = 0;
         for root in roots {
@@ -382,7 +389,7 @@ impl<'a> Blocks<'a> {
         for at in 1..begins.len() {
             begins[at] += begins[at - 1];
         }
-        let mut order = vec![NONE; *begins.last().expect("the initial block is there") as usize];
+        let mut order = vec![NONE; *begins.last().expect("the initial block always exists") as usize];
         let mut next = begins.clone();
         for (id, cluster) in self.ids.iter().zip(&self.clusters.of).filter(|(_, cluster)| **cluster != NONE) {
             let at = &mut next[rank_of[*cluster as usize] as usize];
@@ -425,7 +432,7 @@ mod tests {
             assert!(zones.is_sorted_by_key(|zone| zone.f.at), "{what}: {zones:?}");
             let mut roots: Vec<u32> = zones.iter().map(|zone| zone.root).collect();
             roots.sort_unstable();
-            assert!(roots.into_iter().eq(0..ZONES as u32), "{what}: none is lost");
+            assert!(roots.into_iter().eq(0..ZONES as u32), "{what}: the sort must keep every zone");
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Naming writes by sweeping over time.
+//! Write inference: attributes reads to writes by sweeping over time.
 //!
-//! Where a value is written twice, a read of it may still have one possible source: the online judge forgets a write
-//! once nothing open or still to come can have seen it, and what it has forgotten needs no telling apart. So deletes,
-//! and values that return after a while, do not send a key to the search. What this hands over is an attribution; the
-//! verdict and its witness come from the judge of zones as for any other key.
+//! Even if a value is written twice, a read of it may have only one possible source. The online checker forgets a write
+//! once no open or future operation can observe it, and a forgotten write causes no ambiguity. Deletes and values that
+//! recur later therefore do not force a search. The result is only an attribution; the verdict and its witness come
+//! from the zones algorithm, as for any other key.
 
 use crate::history::value::FastMap;
 use crate::history::{History, NEVER, OperationId, Outcome, Time};
@@ -11,23 +11,23 @@ use crate::linearizable::online::{Answer, Confirmed, OnlineKey, Stop};
 use crate::model::read_groups::{Cluster, Clusters, NONE};
 use crate::model::rules::{FailedCas, Identity, Rules, interval};
 
-/// What a sweep found.
+/// The outcome of write inference.
 pub(crate) enum Swept {
-    /// Every answer named its write.
+    /// Every result was attributed to one write.
     Clusters(Clusters),
-    /// Some answer could have come from several writes.
+    /// Some result could have come from more than one write.
     Undecided,
-    /// This operation could not have been answered so, given those before it.
+    /// The result of this operation is impossible, given the operations before it.
     Illegal(OperationId, Stop),
 }
 
-/// Attributes the operations of one register key.
+/// Attributes the operations of one register key to writes.
 pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -> Swept {
     let mut events: Vec<(Time, bool, u32)> = Vec::with_capacity(ids.len() * 2);
     for (at, id) in ids.iter().enumerate() {
         let (start, end) = interval(history, *id);
         events.push((start, false, at as u32));
-        // An unknown outcome is as good as known at once: the operation itself will never tell more.
+        // Report an unknown outcome immediately, because the operation will never provide more information.
         events.push((if end == NEVER { start } else { end }, true, at as u32));
     }
     events.sort_unstable();
@@ -55,7 +55,7 @@ pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -
     Swept::Clusters(gather(ids, of, inequalities, key.take_confirmed()))
 }
 
-/// Numbers the confirmed clusters from the initial one on.
+/// Builds the read groups, renumbering the confirmed groups from the initial one.
 fn gather(
     ids: &[OperationId],
     mut of: Vec<u32>,
@@ -71,9 +71,9 @@ fn gather(
     for cluster in of.iter_mut().filter(|cluster| **cluster != NONE) {
         *cluster = numbers[cluster];
     }
-    // A write of unknown outcome is known to have happened only by its observers.
+    // A write with an unknown outcome is confirmed only through its observers, so assign it to its group here.
     for (number, cluster) in all.iter().enumerate().filter(|(_, cluster)| cluster.writer != NONE) {
-        let at = ids.binary_search(&cluster.writer).expect("a write of this key");
+        let at = ids.binary_search(&cluster.writer).expect("the writer belongs to this key");
         of[at] = number as u32;
     }
     Clusters { all, of, inequalities, identity: Identity::Value, is_guessed: false }

@@ -1,9 +1,10 @@
-//! An unordered queue: what was put in comes out once, in any order. A drain takes everything and lists it.
+//! Model of an unordered queue: each element is dequeued at most once, in any order. A drain removes and lists all
+//! elements.
 //!
-//! A call of unknown outcome that may have taken an element does not say which. So the elements stand in the order in
-//! which they came, with a mark where such a call may have happened: it took one of those before the mark. Which one is
-//! left open until an answer asks; marks and elements fit as long as no mark has more marks than elements before it. Of
-//! equal elements the last is taken first, which leaves most for the marks.
+//! A dequeue with an unknown outcome does not say which element it took. The state therefore keeps the elements in
+//! enqueue order, with a marker where such a dequeue happened: it took one of the elements before the marker. The
+//! choice stays open until a later result forces it. A state is consistent as long as every prefix has at least as many
+//! elements as markers. Of equal elements the last is removed first, which leaves the most choices for the markers.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -14,20 +15,20 @@ use crate::model::{Call, Calls, Model, States};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {
     Enqueue(u32),
-    /// Took this element, or found nothing.
+    /// Dequeued this element, or found the queue empty.
     Dequeue(Option<u32>),
-    /// Took one; nobody knows which.
+    /// Dequeued an unknown element.
     DequeueAny,
-    /// Took all of these, sorted.
+    /// Drained exactly these elements, which are sorted.
     Drain(Vec<u32>),
-    /// Took all there was.
+    /// Drained all elements, with an unknown result.
     DrainAny,
 }
 
-/// Stands among the elements where one of those before it was taken.
+/// Marker in the element list: one of the elements before it was dequeued.
 const TAKEN: u32 = u32::MAX;
 
-/// One key.
+/// The model of one unordered queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Bag {
     initial: Vec<u32>,
@@ -35,7 +36,7 @@ pub(crate) struct Bag {
     states: States<Vec<u32>>,
 }
 
-/// Has every mark an element of its own before it?
+/// Returns whether every marker can be matched with a distinct element before it.
 fn fits(held: &[u32]) -> bool {
     let mut left = 0usize;
     held.iter().all(|element| {
@@ -45,19 +46,20 @@ fn fits(held: &[u32]) -> bool {
     })
 }
 
-/// Are all elements taken?
+/// Returns whether every element is matched by a marker.
 fn is_empty(held: &[u32]) -> bool {
     held.iter().filter(|element| **element == TAKEN).count() * 2 == held.len()
 }
 
-/// Takes the last of these elements out.
+/// Removes the last occurrence of `element`. Returns `None` if there is none or the markers can no longer be matched.
 fn take(mut held: Vec<u32>, element: u32) -> Option<Vec<u32>> {
     let at = held.iter().rposition(|other| *other == element)?;
     held.remove(at);
     fits(&held).then_some(held)
 }
 
-/// The elements between two marks in order, since theirs does not matter; nothing where nothing is left.
+/// Normalizes a state: sorts the elements between markers, since their order does not matter, and clears an empty
+/// queue.
 fn settled(mut held: Vec<u32>) -> Vec<u32> {
     if is_empty(&held) {
         return Vec::new();
@@ -102,7 +104,7 @@ impl Model for Bag {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(Bag, Vec<Call>), OperationId> {
     let mut numbers: FastMap<Value, u32> = FastMap::default();
     let mut number = |value: &Value| {

@@ -1,4 +1,4 @@
-//! A counter: numbers are added, a read returns the sum, however large.
+//! Model of a counter: numbers are added, and a read returns their sum as a 128-bit integer.
 
 use crate::Value;
 use crate::history::{History, Kind, OperationId, Outcome};
@@ -11,7 +11,7 @@ enum Op {
     Read(i128),
 }
 
-/// One key; a state is the sum.
+/// The model of one counter. A state is the current sum.
 #[derive(Clone, Debug)]
 pub(crate) struct Counter {
     initial: i128,
@@ -37,7 +37,7 @@ impl Model for Counter {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(
     history: &History,
     ids: &[OperationId],

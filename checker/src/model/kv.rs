@@ -1,9 +1,9 @@
-//! A text that can be written, read, swapped and appended to.
+//! Model of a text value with writes, reads, compare-and-sets and appends.
 //!
-//! Only texts that some answer shows can matter, and of those only the beginnings. So the shown texts are sorted, and
-//! a state is a beginning of one of them: the first shown text that begins so, and a length. Whatever is not the
-//! beginning of a shown text is one state, *lost*: no answer is legal there until something overwrites it. Appends of
-//! many clients at once then branch only as far as some answer agrees with them.
+//! Only prefixes of observed texts can matter. The observed texts are therefore sorted, and a state is a prefix of one
+//! of them: the index of the first observed text with that prefix, and a length. All other texts collapse into one
+//! *unobservable* state, in which no read is legal until the value is overwritten. Concurrent appends then branch only
+//! as far as some result agrees with them.
 
 use std::borrow::Cow;
 
@@ -26,7 +26,7 @@ enum Op {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
     Absent,
-    /// The beginning of shown text number `first` that is `len` bytes long.
+    /// The prefix of length `len` of observed text number `first`.
     Text {
         first: u32,
         len: u32,
@@ -34,7 +34,7 @@ enum State {
     Lost,
 }
 
-/// The texts of one key.
+/// The model of one text key.
 #[derive(Clone, Debug)]
 pub(crate) struct Kv {
     init: Value,
@@ -52,12 +52,13 @@ fn text(value: &Value) -> Cow<'_, [u8]> {
 }
 
 impl Kv {
-    /// The state that holds exactly this text.
+    /// Returns the state that holds exactly this value.
     fn holding(&self, value: &Value) -> State {
         if value.is_absent() { State::Absent } else { self.extend(0, 0, &text(value)) }
     }
 
-    /// The state after appending to the beginning of length `len` that the texts from `first` on share.
+    /// Returns the state after appending to the prefix of length `len` that the observed texts from index `first`
+    /// share.
     fn extend(&self, first: u32, len: u32, appended: &[u8]) -> State {
         let first = first as usize;
         let (begin, len) = (&self.shown.get(first).map_or(&[][..], |text| &text[..len as usize]), len as usize);
@@ -126,7 +127,7 @@ impl Model for Kv {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(Kv, Vec<Call>), OperationId> {
     let mut calls = Calls::new();
     let mut shown: Vec<Vec<u8>> = vec![];
@@ -194,14 +195,15 @@ mod tests {
             states: States::new(),
             known: FastMap::default(),
         };
-        let append = |state, text: &str| kv.after(state, &Op::Append(Value::text(text))).expect("always legal");
+        let append =
+            |state, text: &str| kv.after(state, &Op::Append(Value::text(text))).expect("an append is always legal");
         let ab = append(append(State::Absent, "a"), "b");
         assert!(kv.holds(ab, &Value::text("ab")) && !kv.holds(ab, &Value::text("abc")));
         assert_eq!(ab, append(State::Absent, "ab"));
         assert_eq!(append(ab, "b"), State::Lost);
         assert_eq!(append(State::Lost, "a"), State::Lost);
         assert_eq!(kv.after(State::Lost, &Op::Put(Value::text("ab"))), Some(ab));
-        // Empty is not absent.
+        // An empty text is not the same as an absent value.
         assert!(!kv.holds(State::Absent, &Value::text("")));
         assert!(kv.holds(kv.holding(&Value::text("")), &Value::text("")));
     }

@@ -1,8 +1,9 @@
-//! A lock: one client holds it, and that client gives it back. A fenced lock answers each acquire with a token that is
-//! greater than all tokens before.
+//! Model of a lock: one client holds it, and only that client can release it. A fenced lock returns, for each acquire,
+//! a token greater than all earlier ones.
 //!
-//! An acquire of unknown outcome is left out where its client is never heard of again: nobody could give the lock back, so
-//! whatever order there is stands without it. Else it may have happened, with some token that nobody saw.
+//! An acquire with an unknown outcome is omitted if its client has no release that could follow it: nothing could
+//! release the lock, so any valid order remains valid without it. Otherwise it may have taken effect, with an unknown
+//! token.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -11,19 +12,19 @@ use crate::model::{Call, Calls, Model, States};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Op {
-    /// With the token that was answered, where the lock has such.
+    /// An acquire, with the token that it returned if the lock is fenced.
     Acquire(ClientId, Option<i128>),
     Release(ClientId),
 }
 
-/// Who holds it, and the last token that was given out.
+/// The lock holder and the last token issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct State {
     holder: Option<ClientId>,
     token: Option<i128>,
 }
 
-/// One lock.
+/// The model of one lock.
 #[derive(Clone, Debug)]
 pub(crate) struct Lock {
     ops: Vec<Op>,
@@ -52,9 +53,9 @@ impl Model for Lock {
     }
 }
 
-/// The model and the calls of one lock; `fenced`: its tokens count.
+/// Compiles the operations of one lock into a model and its calls. Tokens are checked only if `fenced` is set.
 pub(crate) fn compile(history: &History, ids: &[OperationId], fenced: bool) -> Result<(Lock, Vec<Call>), OperationId> {
-    // Until when each client may have given it back.
+    // For each client, the latest time at which it may have released the lock.
     let mut heard: FastMap<ClientId, Time> = FastMap::default();
     for operation in ids.iter().map(|id| history.operation(*id)).filter(|one| one.kind == Kind::Release) {
         let last = heard.entry(operation.client).or_insert(Time::MIN);

@@ -1,7 +1,8 @@
-//! Models: what an object answers, for the search.
+//! Sequential models of objects, used by the linearizability search.
 //!
-//! A model numbers its states and the distinct calls of one history, and says what a call does to a state. Numbers
-//! instead of values keep the engines small and make equal states equal words.
+//! A model numbers its states and the distinct operations of one history, and defines the transition of each operation
+//! on each state. Working with numbers instead of values keeps the search engines small and makes state comparison an
+//! integer comparison.
 
 pub(crate) mod bag;
 pub(crate) mod counter;
@@ -19,44 +20,44 @@ use crate::history::value::FastMap;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
 use crate::model::rules::{Rules, interval};
 
-/// Which object a key is.
+/// The kind of object that a key is checked as.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ModelKind {
-    /// Whatever the calls on the key suggest.
+    /// Inferred from the operations on the key.
     #[default]
     Auto,
-    /// Reads, writes, deletes and compare-and-sets.
+    /// A register with reads, writes, deletes and compare-and-sets.
     Register,
     /// A register that can also be appended to.
     Kv,
-    /// Several registers that transactions read and write, as one object.
+    /// Multiple registers that transactions read and write, treated as one object.
     MultiRegister,
-    /// Elements are added and removed; a read returns all of them.
+    /// A set with adds and removes; a read returns all elements.
     Set,
-    /// Numbers are added; a read returns the sum.
+    /// A counter with adds; a read returns the sum.
     Counter,
-    /// First in, first out.
+    /// A FIFO queue.
     Queue,
-    /// What was put in comes out once, in any order.
+    /// A queue whose elements are each dequeued at most once, in any order.
     UnorderedQueue,
-    /// What was put in comes out in the end, in any order and perhaps twice.
+    /// A queue whose elements are all eventually dequeued, in any order and possibly more than once.
     TotalQueue,
-    /// One client at a time holds it.
+    /// A lock that at most one client holds at a time.
     Mutex,
-    /// A mutex that answers with tokens which grow.
+    /// A mutex whose acquires return increasing fencing tokens.
     FencedLock,
-    /// A set, judged by what its last reads show.
+    /// A set that is checked by its final reads.
     SetFull,
-    /// The same, of messages that were broadcast.
+    /// Like `SetFull`, for broadcast messages.
     Broadcast,
-    /// Ids, none of which may be given out twice.
+    /// An ID generator that must never issue the same ID twice.
     UniqueIds,
-    /// Logs: messages at offsets, sent and polled.
+    /// Kafka-style logs: messages are sent to offsets and polled.
     Kafka,
 }
 
 impl ModelKind {
-    /// The name used on the command line and in output.
+    /// Returns the name used on the command line and in output.
     pub fn name(self) -> &'static str {
         match self {
             ModelKind::Auto => "auto",
@@ -77,7 +78,7 @@ impl ModelKind {
         }
     }
 
-    /// The model of that name; `cas` is a register.
+    /// Parses a model name. `cas` is an alias of `register`, and `fifo-queue` of `queue`.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "auto" => ModelKind::Auto,
@@ -99,7 +100,8 @@ impl ModelKind {
         })
     }
 
-    /// Does the object have such a call? No verdict is given on a key with a call that its model does not know.
+    /// Returns whether the model supports this kind of operation. A key with an unsupported operation gets an unknown
+    /// verdict.
     pub fn knows(self, kind: Kind) -> bool {
         let only = match self {
             ModelKind::Auto => return true,
@@ -120,7 +122,7 @@ impl ModelKind {
         kind == Kind::Read || only.contains(&kind)
     }
 
-    /// The model that the calls of one key are judged as. A text that nobody appends to is a register.
+    /// Returns the concrete model for one key, inferring it for `Auto` and `Kv`. A text without appends is a register.
     pub(crate) fn resolved(self, history: &History, ids: &[OperationId]) -> Self {
         match self {
             ModelKind::Auto | ModelKind::Kv => ModelKind::suggested(history, ids),
@@ -128,9 +130,10 @@ impl ModelKind {
         }
     }
 
-    /// What the calls on one key suggest.
+    /// Infers the model from the operations on one key.
     pub(crate) fn suggested(history: &History, ids: &[OperationId]) -> Self {
-        // One bit a kind: which kind comes next cannot be foreseen, and a wrong guess costs more than all the rest.
+        // Collect the kinds in a bit set without branching: the next kind is unpredictable, and branch mispredictions
+        // would dominate the cost.
         let operations = || ids.iter().map(|id| history.operation(*id));
         let kinds = operations().fold(0, |kinds, operation| kinds | operation.kind.bit());
         let any = |wanted: &[Kind]| wanted.iter().any(|kind| kinds & kind.bit() != 0);
@@ -158,10 +161,11 @@ impl ModelKind {
         } else if any(&[Kind::Write, Kind::Cas]) {
             ModelKind::Register
         } else if lists() {
-            // Only read, and what was read is no value that a register begins with.
+            // The key is only read, and the reads return collections, which a register does not start with.
             ModelKind::Set
         } else if history.calls(Kind::Add) && !history.calls(Kind::Write) && !history.calls(Kind::Cas) {
-            // Only read, beside keys that are counted up: it may be a counter that nobody has counted up yet.
+            // The key is only read and other keys are counters, so it may be a counter that has not been incremented
+            // yet.
             let number = operations().any(|call| call.kind == Kind::Read && call.value.as_integer().is_some());
             if number { ModelKind::Counter } else { ModelKind::Register }
         } else {
@@ -170,55 +174,55 @@ impl ModelKind {
     }
 }
 
-/// One operation as a model and the engines see it.
+/// One operation, compiled for a model and the search engines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) id: OperationId,
     pub(crate) start: Time,
     pub(crate) end: Time,
-    /// It may never have happened.
+    /// Whether it may never have taken effect.
     pub(crate) optional: bool,
-    /// It never changes the state, so where it is legal it can be taken at once.
+    /// Whether it never changes the state. Such an operation can be linearized as soon as it is legal.
     pub(crate) pure: bool,
-    /// Its answer tells something about the state.
+    /// Whether its result reveals something about the state.
     pub(crate) observes: bool,
-    /// The number under which the model knows it. Calls with equal numbers are interchangeable.
+    /// The operation's number in the model. Calls with equal numbers are interchangeable.
     pub(crate) op: u32,
 }
 
-/// An object with numbered states.
+/// A sequential object with numbered states and operations.
 pub(crate) trait Model: Clone + Send {
-    /// The state before the first call.
+    /// Returns the initial state.
     fn initial(&mut self) -> u32;
 
-    /// The state after a call, or `None` if the object would have answered otherwise.
+    /// Returns the state after `op`, or `None` if its result is impossible in `state`.
     fn step(&mut self, state: u32, op: u32) -> Option<u32>;
 
-    /// Does this call hide all that was before?
+    /// Returns whether the operation overwrites the state, regardless of its previous value.
     fn hides(&self, _op: u32) -> bool {
         false
     }
 
-    /// Does every call that changes the state, whatever that was, hide all that was before?
+    /// Returns whether every state-changing operation leaves a state that does not depend on the previous one.
     fn always_hides(&self) -> bool {
         false
     }
 
-    /// Are there calls that change one state only, and are illegal in all others?
+    /// Returns whether some operation changes one particular state and is illegal in all others.
     fn swaps(&self) -> bool {
         false
     }
 
-    /// Is no answer legal any more until some call hides this state?
+    /// Returns whether no read is legal in this state until an operation overwrites it.
     fn is_lost(&self, _state: u32) -> bool {
         false
     }
 
-    /// Bytes held by tables that grow during the search.
+    /// Returns the memory, in bytes, of the tables that grow during the search.
     fn bytes(&self) -> usize;
 }
 
-/// Any of the models.
+/// One of the concrete models.
 #[derive(Clone, Debug)]
 pub(crate) enum AnyModel {
     Register(register::Register),
@@ -276,7 +280,8 @@ impl Model for AnyModel {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls. The error is an operation that the model does not
+/// support.
 pub(crate) fn compile(
     history: &History,
     ids: &[OperationId],
@@ -285,7 +290,7 @@ pub(crate) fn compile(
 ) -> Result<(AnyModel, Vec<Call>), OperationId> {
     let kind = if kind == ModelKind::Auto { ModelKind::suggested(history, ids) } else { kind };
     Ok(match kind {
-        // No search decides those that are no object.
+        // These workloads have no sequential model, so a search cannot decide them.
         ModelKind::SetFull | ModelKind::Broadcast | ModelKind::UniqueIds | ModelKind::Kafka => {
             return Err(ids.first().copied().unwrap_or_default());
         }
@@ -324,7 +329,7 @@ pub(crate) fn compile(
     })
 }
 
-/// Numbers distinct calls and lists the operations that make them.
+/// Collects the calls of one key and numbers the distinct operations among them.
 pub(crate) struct Calls<Op> {
     pub(crate) ops: Vec<Op>,
     known: FastMap<Op, u32>,
@@ -343,7 +348,7 @@ impl<Op: Clone + Eq + std::hash::Hash> Calls<Op> {
             self.ops.push(op);
             self.ops.len() as u32 - 1
         });
-        // A call that changes nothing and that nobody knows to have happened constrains nothing.
+        // A read-only operation with an unknown outcome imposes no constraint.
         if !(optional && pure) {
             let observes = history.operation(id).kind.observes();
             self.calls.push(Call { id, start, end, optional, pure, observes, op });
@@ -355,7 +360,7 @@ impl<Op: Clone + Eq + std::hash::Hash> Calls<Op> {
     }
 }
 
-/// Numbers states that are too large to be numbers themselves.
+/// Interns states that are too large to be used as numbers directly.
 #[derive(Clone, Debug)]
 pub(crate) struct States<S> {
     all: Vec<S>,
@@ -368,7 +373,7 @@ impl<S: Clone + Eq + std::hash::Hash> States<S> {
         States { all: Vec::new(), by_state: FastMap::default(), bytes: 0 }
     }
 
-    /// The number of a state that takes this many bytes.
+    /// Returns the number of `state`, whose heap size is `bytes`, assigning one if it is new.
     pub(crate) fn number(&mut self, state: S, bytes: usize) -> u32 {
         if let Some(number) = self.by_state.get(&state) {
             return *number;
@@ -380,8 +385,8 @@ impl<S: Clone + Eq + std::hash::Hash> States<S> {
         number
     }
 
-    /// What a state costs that has so many bytes behind its pointers: it lies in the list and in the table, each of which has
-    /// room to grow and is there twice while it does, and what lies behind is an allocation of its own in both.
+    /// Estimates the memory of one state with the given heap size. The state is stored in both the list and the table.
+    /// Each has spare capacity and exists twice while it grows, and each holds its own heap allocation.
     fn bytes_of_one(behind: usize) -> usize {
         const ALLOCATION_BYTES: usize = 32;
         let behind = if behind > 0 { 2 * (behind + ALLOCATION_BYTES) } else { 0 };

@@ -1,4 +1,4 @@
-//! A queue: first in, first out; taking from an empty one returns nothing. A drain takes all and lists it.
+//! Model of a FIFO queue. A dequeue on an empty queue returns nothing. A drain removes and lists all elements.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -9,18 +9,18 @@ use crate::model::{Call, Calls, Model, States};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Op {
     Enqueue(u32),
-    /// Took this element, or found nothing.
+    /// Dequeued this element, or found the queue empty.
     Dequeue(Option<u32>),
-    /// Took whatever was there; nobody knows what.
+    /// Dequeued the front element, if any, with an unknown result.
     DequeueAny,
-    /// Took all of these.
+    /// Drained exactly these elements.
     Drain(Vec<u32>),
-    /// Took all there was.
+    /// Drained all elements, with an unknown result.
     DrainAny,
     Read(Vec<u32>),
 }
 
-/// One key; a state is the elements in order.
+/// The model of one queue. A state is the list of its elements.
 #[derive(Clone, Debug)]
 pub(crate) struct Queue {
     initial: Vec<u32>,
@@ -55,7 +55,7 @@ impl Model for Queue {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(
     history: &History,
     ids: &[OperationId],

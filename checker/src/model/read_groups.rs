@@ -1,16 +1,18 @@
-//! Clusters: which operation saw which write.
+//! Read groups: attributes each read of a register key to the write that it observed.
 //!
-//! A cluster is one write and everything that observed it. Where each value is written once, or each answer carries
-//! its version, every read names its cluster, and the near-linear judge of [`crate::register`] can work. Where a read
-//! could belong to several clusters this module says so ([`Trouble::Ambiguous`]) and decides nothing.
+//! A read group (a "cluster" in the literature) is one write and all operations that observed it. If every value is
+//! written once, or every result carries its version, each read belongs to exactly one group and the near-linear zones
+//! algorithm applies. If a read could belong to more than one group, this module returns
+//! [`AttributionError::Ambiguous`] and gives no verdict.
 //!
-//! What is left out, and why that changes no verdict:
-//! - reads without an answer, and writes that definitely failed;
-//! - writes of unknown outcome that nobody observed: a register without them allows the same observations. This is a
-//!   fixpoint, because an unknown compare-and-set keeps the unknown writer of its source alive.
+//! These operations are omitted without changing the verdict:
+//! - Reads without a result, and writes that definitely failed.
+//! - Writes with an unknown outcome that no operation observed, because a register without them allows the same
+//!   observations. This is computed as a fixpoint: an observed compare-and-set with an unknown outcome keeps the writer
+//!   of its expected value live.
 //!
-//! A failed compare-and-set that does not tell what it saw says only "not this value". It belongs to no cluster and is
-//! returned apart, in [`Clusters::inequalities`].
+//! A failed compare-and-set that does not report the value it saw only implies "not this value". It belongs to no group
+//! and is returned separately in [`ReadGroups::inequalities`].
 
 use std::collections::VecDeque;
 
@@ -20,58 +22,59 @@ use crate::history::{History, Kind, OperationId, Outcome};
 use crate::model::rules::{Identity, Role, Rules, role};
 use crate::model::writers::Writers;
 
-/// Stands for "none" where an operation or cluster number is stored.
+/// Sentinel for a missing operation ID or group index.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// The cluster of the initial value: a virtual write before everything.
+/// Index of the initial value's group. Its write is virtual and precedes all operations.
 pub(crate) const INITIAL: u32 = 0;
 
-/// One write and what observed it.
+/// One write and the operations that observed it.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
-    /// The operation that wrote, or [`NONE`] for the initial value.
+    /// The writing operation, or [`NONE`] for the initial value.
     pub(crate) writer: OperationId,
-    /// The cluster whose value the writer expected, if it is a compare-and-set.
+    /// The group whose value the writer expected if it is a compare-and-set, otherwise [`NONE`].
     pub(crate) source: u32,
-    /// Another write of the same value exists: observers cannot tell which they saw.
+    /// Whether another write has the same value, so that the value does not identify the writer.
     repeated: bool,
-    /// Is the writer known to have happened, or needed by an observer?
+    /// Whether the write is known to have taken effect, either because it succeeded or because it was observed.
     pub(crate) live: bool,
 }
 
 impl Cluster {
-    /// A cluster of a write that is known to have happened.
+    /// Returns the group of a write that is known to have taken effect.
     pub(crate) fn confirmed(writer: OperationId, source: u32) -> Self {
         Cluster { writer, source, repeated: false, live: true }
     }
 }
 
-/// All clusters of one key.
+/// All read groups of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Clusters {
-    /// The initial cluster first.
+    /// The groups, starting with that of the initial value.
     pub(crate) all: Vec<Cluster>,
-    /// For each operation of the key, in the order given: its cluster, or [`NONE`] if it constrains nothing.
+    /// The group of each operation of the key, in input order, or [`NONE`] if the operation imposes no constraint.
     pub(crate) of: Vec<u32>,
-    /// Failed compare-and-sets that only say "not this value".
+    /// Failed compare-and-sets that only imply "not this value".
     pub(crate) inequalities: Vec<OperationId>,
-    /// How observers were attributed.
+    /// Whether observers were attributed by value or by version.
     pub(crate) identity: Identity,
-    /// Some attribution was one of several: what follows is no violation, but an order found is an order.
+    /// Whether some attribution was one of multiple candidates. A conflict then proves no violation, but a valid order
+    /// is still a witness.
     pub(crate) is_guessed: bool,
 }
 
-/// Why there are no clusters.
+/// The reason the operations of a key cannot be attributed to writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// This operation could have observed more than one write.
     Ambiguous(OperationId),
-    /// The last of these operations observed a value that nobody wrote; each is needed by the one before it.
+    /// The last of these operations observed a value that was never written. Each operation depends on the next.
     NeverWritten(Vec<OperationId>),
 }
 
 impl Clusters {
-    /// The same clusters over operations with other numbers.
+    /// Returns a copy of the groups with each live writer's ID mapped through `number`.
     pub(crate) fn renumbered(&self, number: impl Fn(OperationId) -> OperationId) -> Self {
         let mut clusters = self.clone();
         for cluster in clusters.all.iter_mut().filter(|cluster| cluster.writer != NONE && cluster.live) {
@@ -80,10 +83,10 @@ impl Clusters {
         clusters
     }
 
-    /// Attributes every operation of one register key, by version where possible, else by value.
+    /// Attributes every operation of one register key: by version where possible, otherwise by value.
     pub(crate) fn of_key(history: &History, ids: &[OperationId], rules: &Rules) -> Result<Self, Trouble> {
         let versions = ids.iter().any(|id| history.operation(*id).version().is_some());
-        // A doubt about versions is no verdict: the values decide then.
+        // Inconclusive versions give no verdict, so fall back to values.
         if versions && let Some(clusters) = Builder::new(history, ids, rules).by_version() {
             return Ok(clusters);
         }
@@ -98,7 +101,7 @@ struct Builder<'a> {
     clusters: Clusters,
     by_value: Writers,
     by_version: FastMap<&'a Value, u32>,
-    /// Clusters of writes whose answer carried no version, by value, in the order of the record.
+    /// Groups of the writes whose result carried no version, by value, in history order.
     unversioned: FastMap<&'a Value, VecDeque<u32>>,
 }
 
@@ -147,7 +150,7 @@ impl<'a> Builder<'a> {
         Ok(self.forget_dead())
     }
 
-    /// Attribution by the versions in the answers. `None` where they leave a doubt: then the values must decide.
+    /// Attributes operations by the versions in their results. Returns `None` if the versions are inconclusive.
     fn by_version(mut self) -> Option<Clusters> {
         self.open_clusters();
         self.clusters.identity = Identity::Version;
@@ -182,9 +185,11 @@ impl<'a> Builder<'a> {
         Some(self.forget_dead())
     }
 
-    /// One cluster per write, and the table from values to clusters.
+    /// Creates one group per write and indexes the groups by value.
     fn open_clusters(&mut self) {
-        self.by_value.find_or_insert(&self.rules.init, INITIAL, |_| unreachable!("it is the first"));
+        self.by_value.find_or_insert(&self.rules.init, INITIAL, |_| {
+            unreachable!("the index is empty, so there is nothing to compare")
+        });
         for (at, id) in self.ids.iter().enumerate() {
             let (Role::Write(value) | Role::Swap(_, value)) = role(self.history, *id, self.rules) else { continue };
             let number = self.clusters.all.len() as u32;
@@ -200,7 +205,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The tables from versions to clusters; `None` if two writes carry one version.
+    /// Indexes the groups by version. Returns `None` if two writes carry the same version.
     fn open_versions(&mut self) -> Option<()> {
         for number in 1..self.clusters.all.len() as u32 {
             let writer = self.history.operation(self.clusters.all[number as usize].writer);
@@ -226,18 +231,18 @@ impl<'a> Builder<'a> {
             return (self.value_of(*cluster) == value).then_some(*cluster);
         }
         match self.unversioned.get_mut(value) {
-            // The initial value has no version either: it could be this write's or the initial one.
+            // The initial value has no version either, so the read could have observed it or this write.
             Some(_) if *value == self.rules.init => None,
-            // A write of unknown outcome has one version, so a second version cannot be its. Among several the first
-            // is tried: it began first, so it fits wherever another would.
+            // A write with an unknown outcome has only one version, so it cannot be assigned a second. Among multiple
+            // candidates choose the first: it started earliest, so it fits wherever another would.
             Some(writers) => {
                 let cluster = writers.pop_front()?;
                 self.clusters.is_guessed |= !writers.is_empty();
                 self.by_version.insert(version, cluster);
                 Some(cluster)
             }
-            // A miss may carry the version of a floor that nobody wrote. It is the initial value only if nobody ever
-            // wrote the initial value again: a tombstone may have been collected below that floor.
+            // A miss may carry a floor version that no write has. It is a read of the initial value only if that value
+            // was never written again, because a tombstone below the floor may have been garbage-collected.
             None => missed.then_some(INITIAL),
         }
     }
@@ -246,7 +251,7 @@ impl<'a> Builder<'a> {
         value_of(self.history, self.rules, &self.clusters.all, cluster)
     }
 
-    /// The one cluster an observer of this value can belong to.
+    /// Returns the only group that an observer of `value` can belong to.
     fn written_once(&self, id: OperationId, value: &Value) -> Result<u32, Trouble> {
         match self.by_value.find(value, |number| self.value_of(number)) {
             Some(cluster) if self.clusters.all[cluster as usize].repeated => Err(Trouble::Ambiguous(id)),
@@ -255,7 +260,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Notes that a write happened, since `by` observed it, and with it the writes that its swaps stand on.
+    /// Marks a write as live because `observer` saw it, and likewise the chain of writes that it depends on through
+    /// compare-and-sets.
     fn settle(&mut self, by: OperationId, mut cluster: u32) -> Result<(), Trouble> {
         let mut path = Vec::new();
         loop {
@@ -276,7 +282,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Takes out the writes of unknown outcome that nobody observed.
+    /// Removes the writes with an unknown outcome that no operation observed.
     fn forget_dead(mut self) -> Clusters {
         for cluster in &mut self.clusters.of {
             if *cluster != NONE && !self.clusters.all[*cluster as usize].live {
@@ -287,7 +293,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// The value of a cluster.
+/// Returns the value written in a group.
 fn value_of<'a>(history: &'a History, rules: &'a Rules, all: &[Cluster], cluster: u32) -> &'a Value {
     match all[cluster as usize].writer {
         NONE => &rules.init,

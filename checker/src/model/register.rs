@@ -1,7 +1,7 @@
-//! A register with writes, deletes and compare-and-sets.
+//! Model of a register with writes, deletes and compare-and-sets.
 //!
-//! A state is the number of the value held. Values that nothing observes share one number: no answer can tell them
-//! apart.
+//! A state is the number of the current value. All values that are never observed share one number, because no result
+//! can distinguish them.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -9,7 +9,7 @@ use crate::history::{History, OperationId};
 use crate::model::rules::{Role, Rules, role};
 use crate::model::{Call, Calls, Model};
 
-/// What a call does to a register.
+/// An operation on a register, with its values numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Op {
     Write(u32),
@@ -18,7 +18,7 @@ pub(crate) enum Op {
     Differ(u32),
 }
 
-/// The distinct calls of one key.
+/// The model of one register, with its distinct operations.
 #[derive(Clone, Debug)]
 pub(crate) struct Register {
     ops: Vec<Op>,
@@ -26,7 +26,7 @@ pub(crate) struct Register {
     swaps: bool,
 }
 
-/// The number of every value that nothing observes.
+/// The number shared by all values that are never observed.
 const UNOBSERVED: u32 = 0;
 const INITIAL: u32 = 1;
 
@@ -35,7 +35,7 @@ impl Register {
         self.ops[op as usize]
     }
 
-    /// The same register beginning with another value.
+    /// Returns a copy of the model with a different initial value.
     pub(crate) fn beginning_with(&self, initial: u32) -> Self {
         Register { initial, ..self.clone() }
     }
@@ -72,7 +72,7 @@ impl Model for Register {
     }
 }
 
-/// The model and the calls of one register key.
+/// Compiles the operations of one register key into a model and its calls.
 pub(crate) fn compile(
     history: &History,
     ids: &[OperationId],

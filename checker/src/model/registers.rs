@@ -1,6 +1,7 @@
-//! Several registers as one object: a call reads and writes any of them, at one instant.
+//! Model of multiple registers as one object: a transaction reads and writes any of them atomically.
 //!
-//! Values may repeat, and a call sees what it wrote itself before. What a call of unknown outcome read says nothing.
+//! Values may repeat, and a transaction reads its own earlier writes. The reads of a transaction with an unknown
+//! outcome impose no constraint.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -8,14 +9,14 @@ use crate::history::{History, Kind, Micro, OperationId, Outcome, micro};
 use crate::model::rules::Rules;
 use crate::model::{Call, Calls, Model, States};
 
-/// One micro-operation, registers and values by number.
+/// One micro-operation, with its register and value numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Step {
     Read { register: u32, value: u32 },
     Write { register: u32, value: u32 },
 }
 
-/// All registers; a state is the number of the value that each holds.
+/// The model of all registers. A state is the number of each register's value.
 #[derive(Clone, Debug)]
 pub(crate) struct Registers {
     count: usize,
@@ -23,7 +24,7 @@ pub(crate) struct Registers {
     states: States<Vec<u32>>,
 }
 
-/// What registers hold at first.
+/// The number of the initial value.
 const INITIAL: u32 = 0;
 
 impl Model for Registers {
@@ -49,7 +50,7 @@ impl Model for Registers {
     }
 }
 
-/// The model and the calls of all registers.
+/// Compiles the transactions into a model and its calls.
 pub(crate) fn compile(
     history: &History,
     ids: &[OperationId],

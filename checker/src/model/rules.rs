@@ -1,42 +1,42 @@
-//! What one operation tells, under the rules of a history.
+//! Interprets each operation as a constraint on a register, according to the history's rules.
 
 use crate::Value;
 pub use crate::history::FailedCas;
 use crate::history::{History, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
 
-/// What a judge has to know beyond the history.
+/// Checker settings that are not part of the history itself.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
     pub(crate) init: Value,
     pub(crate) failed_cas: FailedCas,
-    /// Reads at an eventual level count too: for the weaker levels.
+    /// Whether reads at an eventual consistency level also impose constraints. Used for the weaker levels.
     pub(crate) eventual_too: bool,
 }
 
-/// How a judge told which write an answer came from.
+/// How the checker determined which write a result came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Identity {
     /// By the value alone.
     Value,
-    /// By the version that the answer carried, where a write of this key carries the same.
+    /// By the version in the result, if a write of the key carries the same version.
     Version,
 }
 
-/// What an operation of a register key means for the judge.
+/// The constraint that an operation imposes on a register key.
 pub(crate) enum Role<'a> {
-    /// It constrains nothing.
+    /// No constraint.
     Nothing,
-    /// It wrote the value, or may have.
+    /// The operation wrote the value, or may have.
     Write(&'a Value),
-    /// It replaced the first value by the second, or may have.
+    /// The operation replaced the first value with the second, or may have.
     Swap(&'a Value, &'a Value),
-    /// It observed the value.
+    /// The operation observed the value.
     Observe(&'a Value),
-    /// It observed that the value was another one.
+    /// The operation observed some value other than this one.
     Differ(&'a Value),
 }
 
-/// Reads one operation of a register key under the rules.
+/// Returns the role of an operation on a register key.
 #[inline]
 pub(crate) fn role<'a>(history: &'a History, id: OperationId, rules: &Rules) -> Role<'a> {
     let operation = history.operation(id);
@@ -56,7 +56,7 @@ pub(crate) fn role<'a>(history: &'a History, id: OperationId, rules: &Rules) -> 
     }
 }
 
-/// Start and end of an operation as the judges see them.
+/// Returns the start and end of an operation. An operation with an unknown outcome never ends.
 pub(crate) fn interval(history: &History, id: OperationId) -> (Time, Time) {
     let operation = history.operation(id);
     debug_assert!(operation.invoke >= TIME_MIN);

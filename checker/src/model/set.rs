@@ -1,4 +1,4 @@
-//! A set: elements are added and removed, a read returns all of them.
+//! Model of a set with adds and removes. A read returns all elements.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -11,16 +11,16 @@ enum Op {
     Add(u32),
     Remove(u32),
     Read(Vec<u64>),
-    /// A read of something that is no set of known elements: never legal.
+    /// A read that contains an element which is never added or removed. It is never legal.
     Impossible,
 }
 
-/// One key; a state is a bit per element.
+/// The model of one set. A state is a bit set of its elements.
 #[derive(Clone, Debug)]
 pub(crate) struct Set {
     initial: Vec<u64>,
     ops: Vec<Op>,
-    /// What the answers take, a bit per element each.
+    /// Memory used by the bit sets of the reads.
     reads_bytes: usize,
     states: States<Vec<u64>>,
 }
@@ -54,7 +54,7 @@ impl Model for Set {
     }
 }
 
-/// The model and the calls of one key.
+/// Compiles the operations of one key into a model and its calls.
 pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> Result<(Set, Vec<Call>), OperationId> {
     let mut numbers: FastMap<&Value, u32> = FastMap::default();
     let of_init = rules.init.items().unwrap_or_default();

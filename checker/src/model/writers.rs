@@ -1,28 +1,28 @@
-//! From values to the writes that wrote them.
+//! An open-addressing hash index from values to the writes that wrote them.
 //!
-//! A million values do not fit into a cache, so a look-up costs what it touches. Here that is one slot of eight bytes,
-//! half of it a piece of the hash: the value itself is only looked at, in its operation, where that piece agrees. An
-//! answer mostly shows a recent write, whose slot and operation are still at hand.
+//! A million values do not fit in the CPU cache, so the cost of a lookup is the memory it touches. Each slot is eight
+//! bytes, half of which is a hash tag. The value itself, stored in its operation, is compared only if the tag matches.
+//! Reads usually return a recent write, whose slot and operation are still cached.
 
 use std::hash::{BuildHasher, BuildHasherDefault};
 
 use crate::Value;
 use crate::history::value::Folded;
 
-/// Numbers of writes by their value. It never grows: how many there will be is known.
+/// A map from values to write indexes. It never grows, because the number of writes is known in advance.
 #[derive(Debug)]
 pub(crate) struct Writers {
-    /// The upper half of the hash and one more than the number, or 0 where nothing is.
+    /// Each slot holds the upper half of the hash and the index plus one, or 0 if it is empty.
     slots: Vec<u64>,
 }
 
 impl Writers {
-    /// Room for so many writes, at most half of the slots.
+    /// Creates a table for `writes` entries, with a load factor of at most one half.
     pub(crate) fn with_capacity(writes: usize) -> Self {
         Writers { slots: vec![0; (writes * 2).next_power_of_two().max(2)] }
     }
 
-    /// The number of the write of this value; if there is none, this number becomes it.
+    /// Returns the index stored for `value`. If there is none, inserts `number` and returns `None`.
     pub(crate) fn find_or_insert<'v>(
         &mut self,
         value: &Value,
@@ -38,12 +38,12 @@ impl Writers {
         }
     }
 
-    /// The number of the write of this value.
+    /// Returns the index stored for `value`.
     pub(crate) fn find<'v>(&self, value: &Value, value_of: impl Fn(u32) -> &'v Value) -> Option<u32> {
         self.slot(value, value_of).ok()
     }
 
-    /// The number under this value, or the empty slot that it would get, and the half of the hash to put there.
+    /// Probes for `value`. Returns its index, or else the empty slot where it belongs and the hash tag to store there.
     #[inline]
     fn slot<'v>(&self, value: &Value, value_of: impl Fn(u32) -> &'v Value) -> Result<u32, (usize, u64)> {
         const TAG: u64 = 0xffff_ffff << 32;
@@ -87,13 +87,12 @@ mod tests {
         for (value, number) in values.iter().zip(0..) {
             assert_eq!(writers.find(value, counted), Some(number));
         }
-        assert_eq!(looks.get(), 3_000, "a value is looked at only where half of its hash agrees");
+        assert_eq!(looks.get(), 3_000, "a value must be compared only when its hash tag matches");
     }
 
     #[test]
     fn values_of_one_hash_are_told_apart() {
-        // Texts of different lengths that differ in nothing but zeros at their end hash by length too; numbers and
-        // short forms share a hash on purpose.
+        // The hashes of these values collide in pairs: an integer with a fill of that length, and `Absent` with 1.
         let values = [Value::Int(5), Value::Fill { byte: 0, len: 5 }, Value::Absent, Value::Int(1)];
         let hash = |value: &Value| BuildHasherDefault::<Folded>::default().hash_one(value);
         assert_eq!((hash(&values[0]), hash(&values[2])), (hash(&values[1]), hash(&values[3])));

@@ -1,4 +1,4 @@
-//! What was judged and what was found, for whoever draws it.
+//! A checked history and its findings, for visualization.
 
 use crate::history::{History, KeyId, OperationId};
 use crate::levels::Ladder;
@@ -6,32 +6,33 @@ use crate::report::{KeyReport, Report, Verdict};
 use crate::run::criterion::Asked;
 use crate::txn::{self, TxnReport};
 
-/// A judged history with its findings.
+/// A checked history with its findings.
 #[derive(Debug, Default)]
 pub struct Judged {
-    /// What was judged.
+    /// The history that was checked.
     pub history: History,
-    /// What each key came to. Transactions span keys, so that they have none.
+    /// The result for each key. Empty for transactions, which span keys.
     pub keys: Vec<KeyReport>,
-    /// What breaks the promise that was asked for, the earliest first.
+    /// The violations of the requested consistency level, earliest first.
     pub findings: Vec<Finding>,
 }
 
-/// Something that is wrong, and what shows it.
+/// A violation and its evidence.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Its name in output: an anomaly, or a level that does not hold.
+    /// The name shown in output: an anomaly, or a violated consistency level.
     pub name: String,
-    /// The key that it is about, if it is one.
+    /// The affected key, if the finding concerns a single key.
     pub key: Option<KeyId>,
-    /// What happened, in one sentence.
+    /// A one-sentence description.
     pub words: String,
-    /// The operations that show it.
+    /// The operations that demonstrate the violation.
     pub operations: Vec<OperationId>,
 }
 
 impl Judged {
-    /// What was found out about calls. Whoever asks for a weaker level reads about that one.
+    /// Collects the findings for non-transactional operations. If a weaker level was requested, only level violations
+    /// are included.
     pub(super) fn of_calls(history: &History, report: &Report, ladder: Option<&Ladder>, asked: Asked) -> Self {
         let violations = report.violations_by_time(history).into_iter().map(|violation| Finding {
             name: violation.anomaly.name().to_string(),
@@ -53,7 +54,7 @@ impl Judged {
         Judged { history: History::new(), keys: report.keys.clone(), findings }
     }
 
-    /// What was found out about transactions at one level.
+    /// Collects the findings for transactions at one isolation level.
     pub(super) fn of_transactions(report: &TxnReport, level: txn::Level) -> Self {
         let findings = report.against(level).map(|finding| Finding {
             name: finding.anomaly.name(),
@@ -73,17 +74,21 @@ mod tests {
     fn judged(asked: Asked, keep: bool) -> FileVerdict {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/histories/stale-read.jsonl");
         let options = RunOptions { asked, keep, ..RunOptions::default() };
-        run(&[Source::from_argument(file)], &options, &|_| {}).files.remove(0).outcome.expect("it can be judged")
+        run(&[Source::from_argument(file)], &options, &|_| {})
+            .files
+            .remove(0)
+            .outcome
+            .expect("the history can be checked")
     }
 
     #[test]
     fn who_draws_a_history_is_given_all_of_it_with_what_is_wrong() {
-        assert!(judged(Asked::Linearizable, false).judged.is_none(), "only when asked");
-        let found = judged(Asked::Linearizable, true).judged.expect("asked");
+        assert!(judged(Asked::Linearizable, false).judged.is_none(), "the history is kept only on request");
+        let found = judged(Asked::Linearizable, true).judged.expect("`keep` was set");
         let [finding] = &found.findings[..] else { panic!("{:?}", found.findings) };
         assert_eq!((found.history.len(), found.keys.len(), finding.operations.len()), (3, 1, 3));
         assert_eq!((finding.name.as_str(), finding.key), ("overlap", Some(found.keys[0].key)));
-        let weaker = judged(Asked::Weaker(Level::Causal), true).judged.expect("asked");
+        let weaker = judged(Asked::Weaker(Level::Causal), true).judged.expect("`keep` was set");
         assert!(weaker.findings.iter().all(|finding| finding.name != "overlap"), "{:?}", weaker.findings);
     }
 }

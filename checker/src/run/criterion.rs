@@ -1,24 +1,24 @@
-//! Which question a caller asks of a history.
+//! The consistency level that a history is checked against.
 
 use crate::levels::Level;
 use crate::txn;
 
-/// Which question to ask of a history.
+/// The consistency level to check a history against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Asked {
-    /// Is every key linearizable?
+    /// Linearizability of every key.
     #[default]
     Linearizable,
-    /// Does this weaker level hold?
+    /// A consistency level weaker than linearizability.
     Weaker(Level),
-    /// Do the transactions hold at this level?
+    /// A transaction isolation level.
     Isolation(txn::Level),
-    /// Which levels hold? The verdict stays that on linearizability.
+    /// Reports which levels hold. The verdict is still that of the linearizability check.
     Strongest,
 }
 
 impl Asked {
-    /// The question behind the argument of `--level`.
+    /// Parses the argument of `--level`.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "linearizable" => Some(Asked::Linearizable),

@@ -1,7 +1,8 @@
-//! Whole runs: files in, verdicts, texts and an exit code out.
+//! Top-level driver: reads history files, checks them, and returns verdicts, reports and an exit code.
 //!
-//! A command line needs nothing but this module: it names the sources, sets [`RunOptions`], prints what comes back
-//! and exits with [`RunReport::exit_code`]. Files are judged side by side; each is dropped once its report is written.
+//! A command-line tool needs only this module: it lists the sources, sets [`RunOptions`], prints the result and exits
+//! with [`RunReport::exit_code`]. Files are checked in parallel, and each history is dropped once its report is
+//! rendered.
 
 mod checked;
 pub(crate) mod criterion;
@@ -40,56 +41,57 @@ use crate::report::{Report, Verdict};
 use crate::run::criterion::Asked;
 use crate::txn::{self, RegisterOrder, TxnAsked, TxnOptions};
 
-/// How to run.
+/// Options for [`run`].
 #[derive(Clone, Debug, Default)]
 pub struct RunOptions {
-    /// How to judge. Its `init` and `failed_cas` are those of the format unless given here below.
+    /// Checker options. Their `init` and `failed_cas` are ignored: the fields below apply, or else the format's
+    /// defaults.
     pub options: Options,
-    /// How to read.
+    /// Parser options.
     pub reading: ReadOptions,
-    /// What keys hold at first, if not what the format says.
+    /// The initial value of every key. Overrides the format's default.
     pub init: Option<Value>,
-    /// What a failed compare-and-set tells, if not what the format says.
+    /// The meaning of a failed compare-and-set. Overrides the format's default.
     pub failed_cas: Option<FailedCas>,
-    /// Which question to ask.
+    /// The consistency level to check.
     pub asked: Asked,
-    /// Have every certificate verified by the independent verifier.
+    /// Whether to verify every certificate with the independent verifier.
     pub verify: bool,
-    /// Make counterexamples of searches small.
+    /// Whether to minimize counterexamples found by search.
     pub minimize: bool,
-    /// Judge events as they stream in, in the memory of what is open; our own form only.
+    /// Whether to check events as they arrive, keeping only open operations in memory. Native format only.
     pub stream: bool,
-    /// What every replica held at the end, to be judged too.
+    /// A file with the final contents of every replica, to check as well.
     pub dump: Option<PathBuf>,
-    /// How the replicas resolve concurrent writes, for judging that dump.
+    /// How the replicas resolve concurrent writes. Used to check `dump`.
     pub conflicts: Conflicts,
-    /// What is assumed about the versions of registers in transactions.
+    /// The assumed version order of registers in transactions.
     pub registers: RegisterOrder,
-    /// Where to write the history that was read, as Jepsen EDN.
+    /// A file to export the parsed history to, as Jepsen EDN.
     pub export_edn: Option<PathBuf>,
-    /// Give back the history with its findings, to be drawn; a stream has none.
+    /// Whether to return the history and its findings, for visualization. Has no effect with `stream`.
     pub keep: bool,
 }
 
-/// What is going on, for whoever waits.
+/// A progress event. The first field is the source's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress<'a> {
-    /// So many bytes of a source were read, of so many where that is known.
+    /// Bytes read so far, and the total size if known.
     Reading(&'a str, u64, Option<u64>),
-    /// A source was read and has this many operations.
+    /// The source has been read and is being checked; carries its operation count.
     Judging(&'a str, usize),
-    /// This many of the keys of a source are done.
+    /// Keys checked so far, and the total number of keys.
     Keys(&'a str, usize, usize),
-    /// A source is done.
+    /// The source has been checked.
     Done(&'a str, Verdict),
 }
 
-/// Judges every source, several at a time.
+/// Checks every source, in parallel if the options allow it.
 pub fn run(sources: &[Source], options: &RunOptions, progress: &(dyn Fn(Progress<'_>) + Sync)) -> RunReport {
     let side_by_side = options.options.parallel && sources.len() > 1;
     let mut options = options.clone();
     if side_by_side {
-        // Files that are judged at the same time share the memory.
+        // Files checked in parallel share the memory budget.
         options.options.budget.bytes /= rayon::current_num_threads().clamp(1, sources.len());
     }
     let judge = |source: &Source| {
@@ -112,7 +114,7 @@ fn judge_source(
     progress: &(dyn Fn(Progress<'_>) + Sync),
 ) -> Result<FileVerdict, RunError> {
     let started = Instant::now();
-    // A stream is judged for as long as it comes.
+    // A stream has no time limit: it is checked until it ends.
     let time = options.options.budget.time.filter(|_| !options.stream);
     let clock = Clock::start(Budget { time, ..options.options.budget }).stopped_by(&options.options.stop);
     let opened = source.open(&clock)?;
@@ -175,7 +177,7 @@ fn judge_recorded(
     }
     progress(Progress::Judging(name, history.len()));
     judged.budget.bytes = room.left();
-    // Reading, judging, making small and the weaker levels share the time.
+    // Reading, checking, minimizing and the weaker levels share one time budget.
     let left = |judged: &Options| {
         options.options.budget.time.map(|time| time.saturating_sub(started.elapsed())).or(judged.budget.time)
     };
@@ -185,11 +187,11 @@ fn judge_recorded(
         if found.verdict != Verdict::Ok || !has_no_order(history, options.asked, &judged) {
             return Ok(found);
         }
-        // That is a verdict of its own, told as such.
+        // The search found a violation. Report it through the multi-register check below.
         judged.model = ModelKind::MultiRegister;
     } else if let Asked::Isolation(level) = options.asked {
         let defined = levels::Level::ALL.iter().map(|level| level.name().to_string());
-        return Err(not_defined(&level.name(), "calls that are no transactions", defined));
+        return Err(not_defined(&level.name(), "non-transactional operations", defined));
     }
     let mut report = check_history_with(history, &judged, &|done, all| progress(Progress::Keys(name, done, all)));
     judged.budget.time = left(&judged);
@@ -235,8 +237,8 @@ fn judge_recorded(
     Ok(FileVerdict { verdict, operations: history.len(), text, json, verified, took, judged })
 }
 
-/// Does a search show that no order explains transactions on registers, in which no cycle was found? Cycles need the order
-/// of versions, which reads of registers show in part only.
+/// Returns whether a search proves that register transactions have no valid serial order although no cycle was found.
+/// Cycle detection needs the version order, which register reads reveal only in part.
 fn has_no_order(history: &History, asked: Asked, judged: &Options) -> bool {
     const SEARCHED_MAX: usize = 20_000;
     const STATES_MAX: u64 = 200_000;
@@ -249,7 +251,7 @@ fn has_no_order(history: &History, asked: Asked, judged: &Options) -> bool {
     check_history(history, &options).verdict == Verdict::Violation
 }
 
-/// Transactions span keys: the history is judged as a whole.
+/// Checks a transactional history as a whole, because transactions span keys.
 fn judge_transactions(
     recorded: &Recorded,
     name: &str,
@@ -265,7 +267,7 @@ fn judge_transactions(
         Asked::Weaker(level) => return undefined(level.name()),
     };
     if options.dump.is_some() {
-        return undefined("a dump of replicas");
+        return undefined("a replica dump");
     }
     let (history, format, notes) = (&recorded.history, recorded.format, &recorded.notes[..]);
     let txn_options = TxnOptions {
@@ -285,7 +287,7 @@ fn judge_transactions(
 
 fn not_defined(asked: &str, of: &str, defined: impl Iterator<Item = String>) -> RunError {
     let defined: Vec<String> = defined.collect();
-    RunError::NotDefined(format!("{asked} is not defined for {of}; defined are {}", defined.join(", ")))
+    RunError::NotDefined(format!("{asked} is not defined for {of}; supported levels: {}", defined.join(", ")))
 }
 
 fn export(history: &History, judged: &Options, file: &Path) -> Result<(), RunError> {
@@ -304,19 +306,19 @@ fn judge_end(
     judged: &Options,
     room: &Room,
 ) -> Result<EndReport, RunError> {
-    // By replica and key, values take more than their text.
+    // Indexed by replica and key, a dump takes more memory than its text.
     const TIMES_ITS_TEXT: usize = 4;
     let read = || -> Result<Dump, ReadError> {
         let mut input = File::open(file)?.take((room.left() / TIMES_ITS_TEXT) as u64);
         let dump = Dump::read(&mut input);
-        // What was cut off is no dump, whatever it reads like.
+        // A truncated dump is invalid even if it parses.
         if input.limit() == 0 { Err(room.exhausted(0)) } else { dump }
     };
     let dump = read().map_err(|error| RunError::Dump { file: file.to_path_buf(), error })?;
     Ok(check_end(history, &dump, options.conflicts, judged))
 }
 
-/// The options with what the form of the record says filled in.
+/// Returns the checker options with the history format's defaults filled in.
 fn settled(options: &RunOptions, meaning: &Meaning) -> Options {
     Options {
         init: options.init.clone().unwrap_or_else(|| meaning.init.clone()),
@@ -326,7 +328,7 @@ fn settled(options: &RunOptions, meaning: &Meaning) -> Options {
     }
 }
 
-/// Minimises and verifies as asked; how many certificates held.
+/// Minimizes counterexamples and verifies certificates, as requested. Returns the number of certificates verified.
 fn finish(history: &History, report: &mut Report, judged: &Options, options: &RunOptions) -> Result<usize, RunError> {
     if options.minimize {
         minimize_all(history, report, judged);
@@ -338,7 +340,7 @@ fn finish(history: &History, report: &mut Report, judged: &Options, options: &Ru
         .map_err(|(key, refusal)| RunError::Certificate { key: history.key_name(key).to_string(), refusal })
 }
 
-/// A ladder for callers who have a history in memory.
+/// Checks an in-memory history at every consistency level, to find the strongest one that holds.
 pub fn strongest(history: &History, options: &Options) -> Ladder {
     let report = check_history(history, options);
     levels::ladder(history, &report, options)
@@ -361,9 +363,9 @@ mod tests {
         let judged = settled(&options, &Meaning::default());
         let mut report = check_history(&history, &judged);
         assert_eq!(finish(&history, &mut report, &judged, &options).ok(), Some(1));
-        // A judge that got the order of two writes wrong.
-        report.keys[0].witness.as_mut().expect("verify keeps witnesses").swap(0, 1);
-        let error = finish(&history, &mut report, &judged, &options).expect_err("an order against time");
+        // Simulate a checker bug: swap two writes in the witness.
+        report.keys[0].witness.as_mut().expect("`verify` keeps witnesses").swap(0, 1);
+        let error = finish(&history, &mut report, &judged, &options).expect_err("the witness violates real-time order");
         assert!(matches!(&error, RunError::Certificate { key, .. } if key == "reg/k"), "{error}");
         let file = |outcome| FileReport { name: "h".to_string(), outcome };
         let missing = || RunError::Read(ReadError::Io(io::ErrorKind::NotFound.into()));
@@ -373,7 +375,11 @@ mod tests {
         assert!(report.json().contains("\"verdict\":null,\"exit\":70,"), "{}", report.json());
         let unasked = RunOptions { verify: false, ..options };
         let mut wrong = check_history(&history, &judged);
-        wrong.keys[0].witness.as_mut().expect("kept").swap(0, 1);
-        assert_eq!(finish(&history, &mut wrong, &judged, &unasked).ok(), Some(0), "only when asked");
+        wrong.keys[0].witness.as_mut().expect("the witness is kept").swap(0, 1);
+        assert_eq!(
+            finish(&history, &mut wrong, &judged, &unasked).ok(),
+            Some(0),
+            "certificates are verified only on request"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a source: a verdict, or why there is none; and of several, one exit code.
+//! Run results: a verdict or an error for each source, and one exit code for the whole run.
 
 use super::checked::Judged;
 use crate::certificate::Refusal;
@@ -10,63 +10,63 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What became of one source.
+/// The result for one source.
 #[derive(Debug)]
 pub struct FileReport {
-    /// Its name.
+    /// The source's name.
     pub name: String,
-    /// The verdict, or why there is none.
+    /// The verdict, or the error that prevented one.
     pub outcome: Result<FileVerdict, RunError>,
 }
 
-/// Why a source has no verdict.
+/// The reason a source has no verdict.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// It could not be read. Nothing of it was judged.
+    /// The source could not be read, so nothing was checked.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The dump that belongs to it could not be read.
+    /// The replica dump could not be read.
     #[error("{}: {error}", file.display())]
     Dump {
-        /// The dump.
+        /// The dump file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The read error.
         error: ReadError,
     },
-    /// The export could not be written.
+    /// The export file could not be written.
     #[error("{}: {error}", file.display())]
     Export {
-        /// Where it should have gone.
+        /// The export file.
         file: PathBuf,
-        /// Why it did not.
+        /// The I/O error.
         error: io::Error,
     },
-    /// There is no operation of a client, so nothing was judged.
-    #[error("nothing was judged: no operation of a client{}", in_brackets(notes))]
+    /// The history has no client operations, so nothing was checked.
+    #[error("nothing was checked: the history has no client operations{}", in_brackets(notes))]
     Nothing {
-        /// What was passed over.
+        /// Parser notes on skipped input.
         notes: Vec<String>,
     },
-    /// The export would not have the same verdict.
+    /// The history was not exported, because the export could get a different verdict.
     #[error("{}: not exported: {reason}", file.display())]
     NotExported {
-        /// Where it should have gone.
+        /// The export file.
         file: PathBuf,
-        /// What has no place in that form.
+        /// The part of the history that the export format cannot represent.
         reason: String,
     },
-    /// What was asked is not defined for what the history is of; the words name what is.
+    /// The requested level is not defined for this kind of history. The message lists the supported levels.
     #[error("{0}")]
     NotDefined(String),
-    /// A finding about transactions does not follow from the history: the judge is wrong.
-    #[error("the verdict is wrong, what shows it is refused: {0}")]
+    /// A transactional finding does not follow from the history: a bug in the checker.
+    #[error("the verdict is wrong: the verifier rejected its evidence: {0}")]
     Transactions(#[from] txn::FindingRefusal),
-    /// A certificate does not hold: a judge is wrong, and no verdict of it may be trusted.
-    #[error("the verdict on key {key} is wrong, its certificate is refused: {refusal}")]
+    /// A certificate failed verification: a bug in the checker, so none of its verdicts can be trusted.
+    #[error("the verdict on key {key} is wrong: the verifier rejected its certificate: {refusal}")]
     Certificate {
         /// The key.
         key: String,
-        /// What the verifier says.
+        /// The verifier's reason.
         refusal: Refusal,
     },
 }
@@ -76,13 +76,14 @@ fn in_brackets(notes: &[String]) -> String {
 }
 
 impl RunError {
-    /// 4 where there was nothing to judge, 70 for a wrong verdict, 74 where bytes could not be had or put, 3 where memory or time did not suffice, 2 for bad input.
+    /// Returns the exit code: 2 for bad input, 3 if memory or time ran out, 4 if there was nothing to check, 70 for a
+    /// wrong verdict, and 74 for an I/O error.
     pub fn exit_code(&self) -> u8 {
         match self {
             RunError::Certificate { .. } | RunError::Transactions(_) => 70,
             RunError::Nothing { .. } => 4,
             RunError::NotDefined(_) | RunError::NotExported { .. } => 2,
-            // What cannot be unpacked is bad input.
+            // A corrupt archive is bad input, not an I/O failure.
             RunError::Read(ReadError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => 2,
             RunError::Read(ReadError::Io(_))
             | RunError::Dump { error: ReadError::Io(_), .. }
@@ -94,51 +95,51 @@ impl RunError {
     }
 }
 
-/// What was found out about one source.
+/// The verdict and reports for one source.
 #[derive(Debug)]
 pub struct FileVerdict {
     /// Ok, violation or unknown.
     pub verdict: Verdict,
-    /// How many operations.
+    /// The number of operations in the history.
     pub operations: usize,
-    /// The report for readers.
+    /// The human-readable report.
     pub text: String,
-    /// The report for programs: one JSON object without line breaks.
+    /// The machine-readable report: one JSON object on a single line.
     pub json: String,
-    /// How many certificates were verified.
+    /// The number of certificates verified.
     pub verified: usize,
-    /// How long reading and judging took.
+    /// The time spent reading and checking.
     pub took: Duration,
-    /// The history with its findings, where [`super::RunOptions::keep`] asks for it.
+    /// The history and its findings, if `RunOptions::keep` is set.
     pub judged: Option<Judged>,
 }
 
-/// What became of all sources.
+/// The results for all sources.
 #[derive(Debug, Default)]
 pub struct RunReport {
-    /// In the order given.
+    /// One result per source, in the order given.
     pub files: Vec<FileReport>,
 }
 
 impl RunReport {
-    /// 0 ok, 1 violation, 3 unknown, 4 nothing was given or judged, and the codes of [`RunError`]. Of several the first in
-    /// the order 70, 1, 2, 74, 3, 4.
+    /// Returns the exit code: 0 for ok, 1 for a violation, 3 for unknown, 4 if there was nothing to check, or the code
+    /// of a [`RunError`]. When sources differ, the precedence is 70, 1, 2, 74, 3, 4.
     pub fn exit_code(&self) -> u8 {
         const ORDER: [u8; 7] = [70, 1, 2, 74, 3, 4, 0];
         let code = |file: &FileReport| match &file.outcome {
             Ok(found) => found.verdict.exit_code(),
             Err(error) => error.exit_code(),
         };
-        let rank = |code: u8| ORDER.iter().position(|other| *other == code).expect("every code has its place");
+        let rank = |code: u8| ORDER.iter().position(|other| *other == code).expect("every exit code is in ORDER");
         self.files.iter().map(code).min_by_key(|code| rank(*code)).unwrap_or(4)
     }
 
-    /// The worst verdict of all that were found; `None` if there was none.
+    /// Returns the worst verdict, or `None` if no source has one.
     pub fn verdict(&self) -> Option<Verdict> {
         self.files.iter().filter_map(FileReport::verdict).max()
     }
 
-    /// Everything for readers.
+    /// Returns the human-readable report for all sources.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for file in &self.files {
@@ -159,7 +160,7 @@ impl RunReport {
         text
     }
 
-    /// Everything for programs: one JSON object a line.
+    /// Returns the machine-readable report: one JSON object per line.
     pub fn json(&self) -> String {
         let mut text = String::new();
         for file in &self.files {
@@ -171,7 +172,7 @@ impl RunReport {
 }
 
 impl FileReport {
-    /// What is known: nothing at all of an input that is bad, unknown of one that was too large to judge.
+    /// Returns the verdict: `None` for bad input, and `Unknown` for input that was too large to check.
     pub fn verdict(&self) -> Option<Verdict> {
         match &self.outcome {
             Ok(found) => Some(found.verdict),
@@ -179,7 +180,7 @@ impl FileReport {
         }
     }
 
-    /// The same for programs: one JSON object without line breaks.
+    /// Returns the machine-readable report: one JSON object on a single line.
     pub fn json(&self) -> String {
         match &self.outcome {
             Ok(found) => found.json.clone(),

@@ -1,4 +1,4 @@
-//! What the last line says beside the verdict.
+//! Caveats printed next to the verdict on the summary line.
 
 use super::RunOptions;
 use crate::check::check_history;
@@ -11,7 +11,8 @@ use crate::run::criterion::Asked;
 use crate::{Value, levels};
 use std::time::{Duration, Instant};
 
-/// What the last line says beside the verdict: whether any answer could have contradicted it, and what nil reads do.
+/// Returns the caveats for the summary line: whether any result could have revealed a violation, and how the
+/// interpretation of nil reads affects the verdict.
 pub(super) fn remarks(
     recorded: &Recorded,
     options: &RunOptions,
@@ -27,26 +28,26 @@ pub(super) fn remarks(
     let count = recorded.nil_reads();
     let Some(nil) = recorded.nil.filter(|_| count > 0) else { return remarks };
     let plural = if count == 1 { "" } else { "s" };
-    let mut remark = format!("{count} nil read{plural} taken as {}", nil.words());
+    let mut remark = format!("{count} nil read{plural} treated as {}", nil.words());
     let (flag, as_what) = (if nil == NilReads::Any { "absent" } else { "any" }, nil.other().words());
-    // The history is held twice for that.
+    // Checking the other interpretation needs a second copy of the history.
     let bytes = judged.budget.bytes.saturating_sub(Room::bytes_of(history));
     let time = judged.budget.time.map(|time| time.saturating_sub(started.elapsed()));
     if bytes == 0 || time == Some(Duration::ZERO) {
-        remark.push_str(&format!(" (not judged as {as_what}: --nil {flag})"));
+        remark.push_str(&format!(" (not checked with nil as {as_what}; use --nil {flag})"));
     } else {
         let budget = Budget { bytes, time, ..judged.budget };
         let options_of_it = Options { budget, certificates: false, ..judged.clone() };
         let otherwise = of_calls(&recorded.with_nil_as(nil.other()), &options_of_it, options.asked);
         if otherwise != verdict {
-            remark.push_str(&format!(" (as {as_what} the verdict is {}: --nil {flag})", otherwise.name()));
+            remark.push_str(&format!(" (with nil as {as_what} the verdict is {}; use --nil {flag})", otherwise.name()));
         }
     }
     remarks.push(remark);
     remarks
 }
 
-/// The verdict on what clients saw, without its reasons.
+/// Returns only the verdict on the client operations, without evidence.
 fn of_calls(history: &History, judged: &Options, asked: Asked) -> Verdict {
     let report = check_history(history, judged);
     match asked {
@@ -55,7 +56,7 @@ fn of_calls(history: &History, judged: &Options, asked: Asked) -> Verdict {
     }
 }
 
-/// Could its answer contradict anything?
+/// Returns whether the operation's result could reveal a violation.
 fn observes(operation: &Operation, failed_cas: FailedCas) -> bool {
     match (operation.kind, operation.outcome) {
         (Kind::Read, Outcome::Ok) => operation.value != Value::Any,

@@ -1,7 +1,7 @@
-//! Reports as text for readers and as JSON for programs.
+//! Renders reports as text and as JSON.
 //!
-//! The JSON holds what a picture needs: the operations of each anomaly, those around it on the same key, and the
-//! words. Both are bounded: a report about ten million operations is still a report.
+//! The JSON contains what a visualization needs: the operations of each anomaly, the surrounding operations on the same
+//! key, and the explanation. Both formats are bounded in size, even for a history of ten million operations.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,29 +19,29 @@ use crate::model::rules::Identity;
 use crate::report::{Blocked, KeyReport, Method, Report, Verdict, Violation};
 use crate::run::criterion::Asked;
 
-/// Anomalies shown in full.
+/// Maximum number of anomalies shown in full.
 const SHOWN_MAX: usize = 3;
-/// Operations of one anomaly drawn as bars.
+/// Maximum number of operations drawn in an anomaly's timeline.
 const DRAWN_MAX: usize = 24;
-/// Operations of one anomaly named in the line under its bars.
+/// Maximum number of operations listed in the line below an anomaly's timeline.
 const NAMED_MAX: usize = 8;
-/// Anomalies in the JSON.
+/// Maximum number of anomalies in the JSON.
 const JSON_ANOMALIES_MAX: usize = 100;
-/// Operations around an anomaly in the JSON.
+/// Maximum number of operations around an anomaly in the JSON.
 const AROUND_MAX: usize = 400;
-/// Keys listed one by one in the JSON, the worst first.
+/// Maximum number of keys listed in the JSON, worst verdict first.
 const JSON_KEYS_MAX: usize = 1_000;
-/// A history of at most this many operations is in the JSON as a whole.
+/// Maximum length of a history that is included in full in the JSON.
 const JSON_WHOLE_MAX: usize = 2_000;
 
-/// One judged history, ready to be shown.
+/// The results for one history, ready to be rendered.
 pub(crate) struct Shown<'a> {
     pub(crate) name: &'a str,
     pub(crate) format: Format,
     pub(crate) history: &'a History,
-    /// What was guessed or passed over in reading.
+    /// Notes from the parser about what it inferred or skipped.
     pub(crate) notes: &'a [String],
-    /// What the last line says beside the verdict.
+    /// Remarks appended to the verdict on the last line.
     pub(crate) remarks: &'a [String],
     pub(crate) report: &'a Report,
     pub(crate) asked: Asked,
@@ -49,12 +49,12 @@ pub(crate) struct Shown<'a> {
     pub(crate) end: Option<&'a EndReport>,
     pub(crate) verdict: Verdict,
     pub(crate) verified: usize,
-    /// Were counterexamples made as small as they can be?
+    /// Whether counterexamples were minimized.
     pub(crate) minimized: bool,
     pub(crate) took: Duration,
 }
 
-/// The key where there is one: a history of one object need not name it.
+/// Returns the `key NAME` prefix of a heading, or an empty string for the unnamed key of a single-object history.
 fn key_in_title(history: &History, key: KeyId) -> String {
     match history.key_name(key) {
         "" => String::new(),
@@ -67,7 +67,7 @@ fn count(report: &Report, is: impl Fn(&KeyReport) -> bool) -> usize {
 }
 
 impl Shown<'_> {
-    /// The violating keys, earliest first.
+    /// Returns the violations, earliest first.
     fn violations(&self) -> Vec<&Violation> {
         self.report.violations_by_time(self.history)
     }
@@ -99,9 +99,9 @@ impl Shown<'_> {
         }
         let versions = count(report, |key| key.identity == Identity::Version);
         if versions > 0 {
-            let _ = writeln!(text, "  answers tied to writes by their version on {}", counted(versions, "key"));
+            let _ = writeln!(text, "  results matched to writes by version on {}", counted(versions, "key"));
         }
-        // Whoever asks for a weaker level reads about that one.
+        // If a weaker level was requested, only the violations of that level are shown.
         let violations = if matches!(self.asked, Asked::Weaker(_)) { Vec::new() } else { self.violations() };
         for violation in violations.iter().take(SHOWN_MAX) {
             self.show_violation(violation, &mut text);
@@ -115,7 +115,7 @@ impl Shown<'_> {
             let _ = write!(text, "UNKNOWN  {}{calls}: {}", key_in_title(history, key.key), blocked.why());
             if key.states > 0 {
                 let (states, open) = (key.states, blocked.window.len());
-                let _ = write!(text, " after {states} states; {until}, {open} operations open there");
+                let _ = write!(text, " after {states} states; {until}, {open} operations open at that point");
             }
             text.push('\n');
             for id in blocked.window.iter().take(SHOWN_MAX) {
@@ -141,18 +141,18 @@ impl Shown<'_> {
         text
     }
 
-    /// Why a search had to decide where a direct method might have.
+    /// Appends the reasons why keys needed a search although their model has a direct method.
     fn show_premises(&self, text: &mut String) {
         let mut premises: BTreeMap<&str, usize> = BTreeMap::new();
         for premise in self.report.keys.iter().filter_map(|key| key.premise) {
             *premises.entry(premise).or_default() += 1;
         }
         for (premise, keys) in premises {
-            let _ = writeln!(text, "  a search decided on {}: {premise}", counted(keys, "key"));
+            let _ = writeln!(text, "  search was needed on {}: {premise}", counted(keys, "key"));
         }
     }
 
-    /// The verdict in a few words.
+    /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
         let keys = self.report.keys.len();
         let of = |verdict| count(self.report, |key| key.verdict == verdict);
@@ -166,7 +166,7 @@ impl Shown<'_> {
             (Asked::Weaker(level), Some(ladder)) => match ladder.verdict(level) {
                 Verdict::Ok => level.name().to_string(),
                 Verdict::Violation => format!("not {}", level.name()),
-                Verdict::Unknown => format!("nobody knows whether it is {}", level.name()),
+                Verdict::Unknown => format!("could not determine whether it is {}", level.name()),
             },
             (Asked::Strongest, Some(ladder)) => match ladder.strongest() {
                 Some(level) => format!("strongest level that holds: {}", level.name()),
@@ -175,8 +175,10 @@ impl Shown<'_> {
         };
         match self.end.map(|end| end.verdict) {
             None | Some(Verdict::Ok) => of_calls,
-            Some(Verdict::Violation) => format!("{of_calls}; replicas do not hold what they should"),
-            Some(Verdict::Unknown) => format!("{of_calls}; not known whether replicas hold what they should"),
+            Some(Verdict::Violation) => format!("{of_calls}; the final replica state is incorrect"),
+            Some(Verdict::Unknown) => {
+                format!("{of_calls}; could not determine whether the final replica state is correct")
+            }
         }
     }
 
@@ -189,11 +191,11 @@ impl Shown<'_> {
         }
         if violation.operations.len() <= NAMED_MAX {
             let names: Vec<String> = violation.operations.iter().map(|id| label(self.history, *id)).collect();
-            let _ = writeln!(text, "    ✗ no order of {{{}}} fits", names.join(", "));
+            let _ = writeln!(text, "    ✗ no order of {{{}}} is valid", names.join(", "));
         }
         if violation.operations.len() > DRAWN_MAX {
             let more = violation.operations.len() - DRAWN_MAX;
-            let smaller = if self.minimized { "" } else { " (--minimize makes this small)" };
+            let smaller = if self.minimized { "" } else { " (use --minimize for a smaller counterexample)" };
             let _ = writeln!(text, "    … and {more} more operations{smaller}");
         }
     }
@@ -284,7 +286,8 @@ impl Shown<'_> {
         json
     }
 
-    /// The keys one by one, the worst and then the longest first; with witness orders if there are any.
+    /// Appends the per-key results, worst verdict first and then most operations first, with witness orders if
+    /// available.
     fn put_keys(&self, json: &mut String) {
         let mut keys: Vec<&KeyReport> = self.report.keys.iter().collect();
         keys.sort_by_key(|key| std::cmp::Reverse((key.verdict, key.operations)));
@@ -314,7 +317,7 @@ impl Shown<'_> {
         json.push(']');
     }
 
-    /// Operations of the key that overlap the span of an anomaly.
+    /// Returns the other operations of the key that overlap the time span of an anomaly.
     fn around(&self, violation: &Violation, of_key: &[OperationId]) -> Vec<OperationId> {
         let operations = || violation.operations.iter().map(|id| self.history.operation(*id));
         let first = operations().map(|operation| operation.invoke).min().unwrap_or(0);
@@ -340,12 +343,12 @@ impl Shown<'_> {
 
 fn show_until(clock: Clock, until: i64) -> String {
     match until {
-        i64::MIN => "nothing is proven".to_string(),
-        until => format!("everything that returned up to {} has an order", clock.show(until)),
+        i64::MIN => "no prefix was proven linearizable".to_string(),
+        until => format!("operations that returned up to {} are linearizable", clock.show(until)),
     }
 }
 
-/// A source that could not be read, as JSON.
+/// Returns the JSON report for an input that could not be read.
 pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
     let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
     put_text(name, &mut json);
@@ -356,12 +359,12 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
     json
 }
 
-/// A judged stream as text.
+/// Renders the result of a streaming check as text.
 pub(crate) fn stream_text(name: &str, report: &StreamReport, took: Duration) -> String {
     let mut text = String::new();
     let _ = writeln!(
         text,
-        "{name}  stream  {} operations, {} keys, at most {} things held at once",
+        "{name}  stream  {} operations, {} keys, at most {} items in memory at once",
         report.operations,
         report.keys.len(),
         report.held_max
@@ -371,19 +374,20 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, took: Duration) -> 
             illegal.others.iter().filter(|other| **other != u64::MAX).map(|line| format!("line {line}")).collect();
         let _ = writeln!(
             text,
-            "FAIL  key {}  ({})\n  the call that began on line {} and returned at {} cannot be ordered with {}",
+            "FAIL  key {}  ({})\n  the operation that began on line {} and returned at {} cannot be ordered with {}",
             report.keys.name(illegal.key.0),
             illegal.anomaly.name(),
             illegal.call,
             illegal.at,
-            if others.is_empty() { "what was over before".to_string() } else { others.join(", ") }
+            if others.is_empty() { "operations that completed earlier".to_string() } else { others.join(", ") }
         );
     }
     let standing = report.standing;
     if standing.undecided_keys > 0 || standing.unjudged_calls > 0 {
         let _ = writeln!(
             text,
-            "  not judged: {} keys whose values repeat at one time, {} failed swaps that did not say what they saw",
+            "  not checked: {} keys with ambiguous repeated values, {} failed swaps that did not report the value \
+             they saw",
             standing.undecided_keys, standing.unjudged_calls
         );
     }
@@ -394,9 +398,9 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, took: Duration) -> 
         }
         Verdict::Unknown => {
             let why = match (report.ended, standing.verdict()) {
-                (Some(by), Verdict::Ok) => format!("linearizable until it was ended by {by}"),
-                (Some(by), _) => format!("not everything could be judged until it was ended by {by}"),
-                (None, _) => "not everything could be judged".to_string(),
+                (Some(by), Verdict::Ok) => format!("linearizable until the check was stopped by {by}"),
+                (Some(by), _) => format!("some operations could not be checked, and the check was stopped by {by}"),
+                (None, _) => "some operations could not be checked".to_string(),
             };
             writeln!(text, "UNKNOWN  {name}: {why}, {}", show_took(took))
         }
@@ -404,7 +408,7 @@ pub(crate) fn stream_text(name: &str, report: &StreamReport, took: Duration) -> 
     text
 }
 
-/// A judged stream as JSON.
+/// Renders the result of a streaming check as JSON.
 pub(crate) fn stream_json(name: &str, report: &StreamReport, took: Duration) -> String {
     let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
     put_text(name, &mut json);

@@ -1,4 +1,4 @@
-//! Where histories come from, and how far the reading is.
+//! History sources (files, directories, pipes and standard input) and read progress.
 
 use crate::format::read::{self, EndedBy, ReadError};
 use crate::linearizable::search::Clock;
@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// Where a history comes from.
+/// The location of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A file.
@@ -20,12 +20,12 @@ pub enum Source {
 }
 
 impl Source {
-    /// The source that an argument names.
+    /// Parses a command-line argument: `-` is standard input, anything else a path.
     pub fn from_argument(argument: &str) -> Self {
         if argument == "-" { Source::Stdin } else { Source::File(argument.into()) }
     }
 
-    /// The name used in output.
+    /// Returns the name used in output.
     pub fn name(&self) -> String {
         match self {
             Source::File(path) => path.display().to_string(),
@@ -33,7 +33,8 @@ impl Source {
         }
     }
 
-    /// The file that is read: for a folder, the history in it. `None` for standard input and for a folder without one.
+    /// Returns the file to read; for a directory, the history file in it. Returns `None` for standard input and for a
+    /// directory without a history.
     pub fn file(&self) -> Option<PathBuf> {
         match self {
             Source::File(folder) if folder.is_dir() => read::history_in(folder).ok(),
@@ -42,7 +43,7 @@ impl Source {
         }
     }
 
-    /// The bytes, and how many there are where that is known. Of a folder, those of the history in it.
+    /// Opens the source; for a directory, the history file in it.
     pub(super) fn open(&self, clock: &Clock) -> Result<Opened, ReadError> {
         let Source::File(path) = self else {
             let input = Piped::new(clock.clone(), || Ok(io::stdin()));
@@ -52,27 +53,28 @@ impl Source {
         let mut path = Cow::Borrowed(path);
         if path.is_dir() {
             path = Cow::Owned(read::history_in(&path)?);
-            notes.push(format!("{} of the folder", path.display()));
+            notes.push(format!("using {} from the directory", path.display()));
         }
         let about = fs::metadata(path.as_ref())?;
         if about.is_file() {
             return Ok(Opened { input: Box::new(File::open(path.as_ref())?), bytes: Some(about.len()), notes });
         }
-        // To open a pipe may take as long as to read from it.
+        // Opening a pipe can block just like reading it, so do both on the reader thread.
         let path = path.into_owned();
         let input = Piped::new(clock.clone(), move || File::open(path));
         Ok(Opened { input: Box::new(input), bytes: None, notes })
     }
 }
 
-/// A source that can be read.
+/// An open source, with its size if known.
 pub(super) struct Opened {
     pub(super) input: Box<dyn Read>,
     pub(super) bytes: Option<u64>,
     pub(super) notes: Vec<String>,
 }
 
-/// A pipe, read by a thread of its own: its writer may pause for ever, and whoever waits for the verdict must not.
+/// A pipe read on its own thread. The writer may stall forever, and the run must still honor its deadline and stop
+/// signal.
 struct Piped {
     pieces: Receiver<io::Result<Vec<u8>>>,
     piece: Cursor<Vec<u8>>,
@@ -84,7 +86,7 @@ impl Piped {
         const PIECE_BYTES: usize = 64 << 10;
         const WAITING_MAX: usize = 8;
         let (sender, pieces) = mpsc::sync_channel(WAITING_MAX);
-        // It ends with the pipe, or with its next piece once nobody reads here any more.
+        // The thread exits at end of input, or after its next read once the receiver is dropped.
         thread::spawn(move || {
             let read = open().and_then(|mut input| {
                 loop {
@@ -103,7 +105,7 @@ impl Piped {
                 }
             });
             if let Err(error) = read {
-                // Without a reader nobody wants to know.
+                // If the receiver is gone, the error no longer matters.
                 let _ = sender.send(Err(error));
             }
         });
@@ -132,7 +134,7 @@ fn still_wanted(clock: &Clock) -> io::Result<()> {
     clock.ended(0, 0).map_or(Ok(()), |by| Err(io::Error::other(EndedBy(by))))
 }
 
-/// Says how far the reading is, now and then, and gives up when nobody waits any longer.
+/// A reader that periodically reports progress, and fails once the deadline passes or the run is stopped.
 pub(super) struct Counted<'a, R> {
     pub(super) input: R,
     pub(super) read: u64,

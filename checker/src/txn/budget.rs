@@ -1,13 +1,14 @@
-//! What judging transactions may use: bytes and time, asked for before they are spent.
+//! Budget accounting for the transaction checker: memory is reserved before it is allocated, and time is checked
+//! periodically.
 
 use crate::linearizable::search::Clock;
 use crate::options::{Budget, Stop};
 
-/// The budget ended; what was found by then stands, nothing else is known.
+/// The budget ran out; carries the name of the limit. Findings so far remain valid, and the rest is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ended(pub(crate) &'static str);
 
-/// Counts what is taken.
+/// Tracks memory use and elapsed time against a budget.
 #[derive(Debug)]
 pub(crate) struct Meter {
     clock: Clock,
@@ -15,7 +16,7 @@ pub(crate) struct Meter {
     steps: u32,
 }
 
-/// Steps between two looks at the time: well under a millisecond.
+/// Steps between two time checks. They take well under a millisecond.
 const STEPS: u32 = 1 << 14;
 
 impl Meter {
@@ -23,18 +24,18 @@ impl Meter {
         Meter { clock: Clock::start(budget).stopped_by(stop), bytes: 0, steps: 0 }
     }
 
-    /// Makes room for so many things of a type.
+    /// Reserves memory for `count` values of `T`.
     pub(crate) fn take<T>(&mut self, count: usize) -> Result<(), Ended> {
         self.bytes = self.bytes.saturating_add(count.saturating_mul(size_of::<T>()));
         self.clock.ended(0, self.bytes).map_or(Ok(()), |budget| Err(Ended(budget)))
     }
 
-    /// Gives room back.
+    /// Releases the memory reserved for `count` values of `T`.
     pub(crate) fn give<T>(&mut self, count: usize) {
         self.bytes = self.bytes.saturating_sub(count.saturating_mul(size_of::<T>()));
     }
 
-    /// One step of a loop: now and then a look at the time.
+    /// Counts one loop iteration, and periodically checks the time.
     #[inline]
     pub(crate) fn step(&mut self) -> Result<(), Ended> {
         self.steps += 1;

@@ -1,26 +1,27 @@
-//! Strongly connected components, by Tarjan's algorithm with a stack of its own: a history may be a chain of a million
-//! transactions, deeper than any thread's stack.
+//! Strongly connected components, by Tarjan's algorithm. It uses an explicit stack, because a chain of a million
+//! transactions would overflow the thread's stack.
 //!
-//! The graph may be walked by a [`Walk`]: a small automaton that reads labels and says in which state, if any, the
-//! walk goes on. A component is then one of pairs of node and state. That decides, for instance, whether there is a
-//! cycle without two neighbouring anti-dependencies.
+//! The traversal is constrained by an `EdgeAutomaton`, which reads edge labels and gives the next state or rejects the
+//! edge. Components are computed on the product graph of (node, state) pairs. This decides, for example, whether there
+//! is a cycle without two adjacent anti-dependencies.
 //!
-//! Source: Tarjan, *Depth-first search and linear graph algorithms* (SIAM J. Comput. 1972).
+//! See Tarjan, *Depth-first search and linear graph algorithms* (SIAM J. Comput. 1972).
 
 use super::budget::{Ended, Meter};
 use super::graph::{Graph, Label};
 use super::transactions::NONE;
 
-/// Which edges may follow which.
+/// An automaton that restricts which sequences of edge labels a path may have.
 pub(crate) trait Walk {
-    /// How many states there are; the first is 0.
+    /// The number of states. The initial state is 0.
     const STATES: u32;
 
-    /// The state after an edge, if the edge may be taken.
+    /// Returns the state after an edge, or `None` if the edge may not be taken.
     fn step(&self, state: u32, label: Label) -> Option<u32>;
 }
 
-/// The components of more than one place, each place `node * STATES + state`; `visit` may end it early by `false`.
+/// Calls `visit` with each component that has more than one vertex, where a vertex is `node * STATES + state`. Stops
+/// early if `visit` returns `false`.
 pub(crate) fn each<W: Walk>(
     graph: &Graph,
     walk: &W,
@@ -34,7 +35,7 @@ pub(crate) fn each<W: Walk>(
     result
 }
 
-/// One place on the path, and the next edge to look at.
+/// A vertex on the depth-first path, and its next edge to visit.
 struct Frame {
     place: u32,
     edge: u32,
@@ -47,8 +48,7 @@ fn tarjan<W: Walk>(
     meter: &mut Meter,
     visit: &mut dyn FnMut(&[u32]) -> bool,
 ) -> Result<(), Ended> {
-    // The number of a place in order of discovery, and the smallest one it leads back to. A finished place has NONE as
-    // the latter.
+    // Each vertex's discovery index and low-link. The low-link is `NONE` once the vertex's component is complete.
     let mut found = vec![NONE; places];
     let mut low = vec![NONE; places];
     let mut open: Vec<u32> = Vec::new();
@@ -89,7 +89,10 @@ fn tarjan<W: Walk>(
                 low[parent.place as usize] = low[parent.place as usize].min(lowest);
             }
             if lowest == found[place as usize] {
-                let at = open.iter().rposition(|other| *other == place).expect("a place is open until its component");
+                let at = open
+                    .iter()
+                    .rposition(|other| *other == place)
+                    .expect("a vertex stays on the stack until its component is complete");
                 open[at..].iter().for_each(|done| low[*done as usize] = NONE);
                 let goes_on = open.len() - at < 2 || visit(&open[at..]);
                 open.truncate(at);

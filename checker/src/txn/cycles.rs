@@ -1,10 +1,11 @@
-//! Cycles: whether there are any that a level forbids, and for each anomaly a shortest one.
+//! Cycle detection: decides whether the dependency graph has a cycle that a level forbids, and finds a shortest cycle
+//! for each anomaly.
 //!
-//! Every cycle lies in one strongly connected component, so components come first, and only their edges are looked at
-//! again. In each, for each order and isolation, a component of a smaller graph decides whether there is a cycle; where
-//! there is one, breadth first from each transaction finds a shortest of each anomaly, an automaton ([`Class`]) telling
-//! which walks count. The question whether a level is broken never hangs on the search for short ones, which has a
-//! limit in edges.
+//! Every cycle lies within one strongly connected component, so components are computed first and only their edges are
+//! examined further. Within each, for every order and isolation, the components of a restricted graph decide whether a
+//! forbidden cycle exists. If so, a breadth-first search from each transaction finds a shortest cycle per anomaly; an
+//! automaton (`AnomalyAutomaton`) selects the walks that qualify. That search visits a limited number of edges, but the
+//! verdict for a level never depends on it.
 
 use super::budget::{Ended, Meter};
 use super::components::{self, Walk};
@@ -12,7 +13,7 @@ use super::graph::{Edge, Edges, Graph, Label};
 use super::level::{Anomaly, Isolation, Order, Shape};
 use super::transactions::{NONE, Transactions};
 
-/// One edge of a cycle, between transactions.
+/// One edge of a cycle, between two transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) from: u32,
@@ -20,38 +21,38 @@ pub(crate) struct Step {
     pub(crate) label: Label,
 }
 
-/// A cycle without a transaction that comes twice.
+/// A simple cycle: no transaction appears twice.
 #[derive(Clone, Debug)]
 pub(crate) struct Cycle {
     pub(crate) anomaly: Anomaly,
     pub(crate) steps: Vec<Step>,
-    /// Is it known that none is shorter?
+    /// Whether the cycle is known to be a shortest one.
     pub(crate) is_shortest: bool,
 }
 
-/// Edges that the search for short cycles of one anomaly looks at.
+/// Maximum number of edges visited in the search for a shortest cycle of one anomaly.
 const WORK_MAX: u64 = 40_000_000;
 
-/// What was found in the graph.
+/// The result of cycle detection.
 #[derive(Debug, Default)]
 pub(crate) struct Circles {
-    /// At most one of each anomaly.
+    /// At most one cycle per anomaly.
     pub(crate) cycles: Vec<Cycle>,
-    /// How many groups of transactions depend on each other in a circle.
+    /// The number of strongly connected components that contain a cycle.
     pub(crate) components: usize,
-    /// How many transactions they have.
+    /// The total number of transactions in those components.
     pub(crate) members: usize,
-    /// The budget ended before everything was looked at.
+    /// Set if the budget ran out before the search finished.
     pub(crate) ended: Option<Ended>,
 }
 
-/// Looks for cycles up to an order.
+/// Finds cycles, using ordering edges up to `order`.
 pub(crate) fn find(read: &Transactions<'_>, edges: Edges, order: Order, meter: &mut Meter) -> Circles {
     let mut found = Circles::default();
     if let Err(ended) = search(read, edges, order, meter, &mut found) {
         found.ended = Some(ended);
     }
-    // A cycle of data alone is one in every order; it need not be shown again.
+    // A cycle under a weaker order is also one under every stronger order, so report each shape only once.
     let known: Vec<Anomaly> = found.cycles.iter().map(|cycle| cycle.anomaly).collect();
     let is_more = |more: Anomaly| known.iter().any(|other| other.shape == more.shape && other.order < more.order);
     found.cycles.retain(|cycle| !is_more(cycle.anomaly));
@@ -78,7 +79,7 @@ fn search(
     if groups.is_empty() {
         return Ok(());
     }
-    // Small groups are quickly done, and a short cycle in one saves work in all that follow.
+    // Small components first: they are cheap, and a short cycle found in one bounds the search in the rest.
     groups.sort_by_key(Vec::len);
     meter.take::<u32>(graph.nodes())?;
     let mut local_of = vec![NONE; graph.nodes()];
@@ -95,17 +96,17 @@ fn search(
     shorten(&locals, &broken, order, found, meter)
 }
 
-/// Which isolations a group breaks, by order.
+/// The isolations that a component violates, indexed by order and then by position in `CHECKED_ISOLATIONS`.
 type Broken = [[bool; 4]; 3];
 
-/// The isolations that graphs decide; serializability has the graph of repeatable reads.
+/// The isolations decided by a graph search. Serializable uses the same graph as repeatable read.
 const DECIDED: [Isolation; 4] =
     [Isolation::ReadUncommitted, Isolation::ReadCommitted, Isolation::SnapshotIsolation, Isolation::RepeatableRead];
 
-/// One component as a graph of its own.
+/// One strongly connected component, as a separate graph.
 struct Local {
     graph: Graph,
-    /// Its transactions, by their number here.
+    /// Maps local transaction indices to global ones.
     txns: Vec<u32>,
 }
 
@@ -132,12 +133,12 @@ impl Local {
         Ok(Local { graph: local, txns })
     }
 
-    /// Decides which isolations are broken, and keeps one cycle that shows each.
+    /// Decides which isolations are violated, and records one cycle as evidence for each.
     fn broken(&self, order: Order, found: &mut Circles, meter: &mut Meter) -> Result<Broken, Ended> {
         let mut broken = Broken::default();
         for at in Order::ALL.into_iter().filter(|at| *at <= order) {
             for (number, isolation) in DECIDED.into_iter().enumerate() {
-                // What a weaker level forbids, a stronger one forbids too.
+                // A violation of a weaker level is also a violation of every stronger one.
                 let implied = DECIDED.iter().enumerate().any(|(weaker, other)| {
                     isolation.implies(*other) && (0..=at as usize).any(|before| broken[before][weaker])
                 });
@@ -162,7 +163,7 @@ impl Local {
         Ok(is_broken)
     }
 
-    /// A closed walk in the smallest component, if there is any.
+    /// Returns a closed walk in the smallest component of the product graph, if there is one.
     fn circle<W: Walk>(&self, walk: &W, meter: &mut Meter) -> Result<Option<Vec<Step>>, Ended> {
         let mut smallest: Option<(usize, u32)> = None;
         components::each(&self.graph, walk, meter, |places| {
@@ -183,7 +184,7 @@ impl Local {
         closed
     }
 
-    /// Keeps a cycle if it is the first of its anomaly, or shorter.
+    /// Records a cycle if it is the first of its anomaly, or shorter than the recorded one.
     fn keep(&self, steps: Vec<Step>, is_shortest: bool, found: &mut Circles) {
         let anomaly = classify(&steps);
         let steps: Vec<Step> = steps
@@ -202,7 +203,7 @@ impl Local {
     }
 }
 
-/// Finds a shortest cycle of each anomaly that the broken levels allow to exist.
+/// Finds a shortest cycle for each anomaly that may exist, given the violated levels.
 fn shorten(
     locals: &[Local],
     broken: &[Broken],
@@ -237,7 +238,8 @@ fn shorten(
 }
 
 impl Local {
-    /// False if a walk came to a transaction twice: then a longer one, not looked at, might be the shortest cycle.
+    /// Searches for a shortest cycle of one anomaly. Returns false if a walk visited a transaction twice, because a
+    /// longer walk that was not explored may then be the shortest simple cycle.
     fn shortest(&self, class: &Class, found: &mut Circles, work: &mut u64, meter: &mut Meter) -> Result<bool, Ended> {
         let anomaly = Anomaly { shape: class.shape, order: class.order };
         let best = |found: &Circles| {
@@ -270,7 +272,7 @@ const fn bit(label: Label) -> u8 {
 const DATA: u8 = bit(Label::Ww) | bit(Label::Wr) | bit(Label::Rw);
 const ALL: u8 = DATA | bit(Label::Process) | bit(Label::Realtime);
 
-/// The labels of the orders up to this one.
+/// Returns the label mask of the ordering edges up to `order`.
 fn orders(order: Order) -> u8 {
     match order {
         Order::Data => 0,
@@ -279,7 +281,7 @@ fn orders(order: Order) -> u8 {
     }
 }
 
-/// Any walk along some labels.
+/// Accepts any walk whose labels are in the mask.
 struct Plain(u8);
 
 impl Walk for Plain {
@@ -290,7 +292,7 @@ impl Walk for Plain {
     }
 }
 
-/// Walks without two neighbouring anti-dependencies; the state says that the last edge was one.
+/// Accepts walks without two adjacent anti-dependencies. State 1 means that the last edge was an anti-dependency.
 struct Snapshot(u8);
 
 impl Walk for Snapshot {
@@ -304,10 +306,10 @@ impl Walk for Snapshot {
     }
 }
 
-/// The walks that make one anomaly.
+/// Accepts the walks that form one anomaly.
 ///
-/// A state is twice a phase, and one more when an edge of the order was taken that gives the anomaly its name. Cycles
-/// with anti-dependencies begin with one: a cycle can be turned so that it does.
+/// A state is `2 * phase`, plus 1 once the walk has taken an edge of the order in the anomaly's name (process or real
+/// time). A cycle with anti-dependencies must start with one; any such cycle can be rotated so that it does.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Class {
     shape: Shape,
@@ -315,7 +317,7 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    /// No cycle of this kind is shorter.
+    /// Returns the minimum length of a cycle of this anomaly.
     fn least(&self) -> usize {
         if self.shape == Shape::GNonadjacent { 4 } else { 2 }
     }
@@ -353,13 +355,14 @@ impl Walk for Class {
             (_, 0) => u32::from(is_rw).checked_sub(1)? + 1,
             (Shape::GSingle, _) if is_rw => return None,
             (Shape::GSingle, phase) => phase,
-            // One, two: after the first; three, four: after a later one; the odd ones straight after it.
+            // Phases 1 and 2 follow the first anti-dependency, 3 and 4 a later one. In the odd phases it was the
+            // previous edge.
             (Shape::GNonadjacent, 1 | 3) if is_rw => return None,
             (Shape::GNonadjacent, _) if is_rw => 3,
             (Shape::GNonadjacent, 1) => 2,
             (Shape::GNonadjacent, 3) => 4,
             (Shape::GNonadjacent, phase) => phase,
-            // Two neighbours first, then anything.
+            // Two adjacent anti-dependencies first, then any edges.
             (_, 1) if !is_rw => return None,
             _ => 2,
         };
@@ -367,7 +370,7 @@ impl Walk for Class {
     }
 }
 
-/// Which anomaly a cycle is.
+/// Returns the anomaly that a cycle represents.
 pub(crate) fn classify(steps: &[Step]) -> Anomaly {
     let has = |label: Label| steps.iter().any(|step| step.label == label);
     let order = if has(Label::Realtime) {
@@ -388,7 +391,7 @@ pub(crate) fn classify(steps: &[Step]) -> Anomaly {
     Anomaly { order, shape }
 }
 
-/// The simple cycles of a closed walk.
+/// Decomposes a closed walk into simple cycles.
 fn simple(walk: Vec<Step>) -> Vec<Vec<Step>> {
     let (mut cycles, mut path) = (Vec::new(), Vec::new());
     for step in walk {
@@ -400,11 +403,11 @@ fn simple(walk: Vec<Step>) -> Vec<Vec<Step>> {
     cycles
 }
 
-/// Room for walking breadth first, used again for each start.
+/// Scratch space for breadth-first search, reused for every start vertex.
 struct Room {
-    /// The walk that came to a place last.
+    /// For each vertex, the id of the last search that reached it.
     seen: Vec<u32>,
-    /// Where it came from, and along which edge.
+    /// For each vertex, its predecessor and the edge from it.
     from: Vec<(u32, u32)>,
     walk: u32,
     places: usize,
@@ -421,7 +424,8 @@ impl Room {
         meter.give::<[u32; 3]>(self.places);
     }
 
-    /// The shortest closed walk from a transaction in a state that ends in a right state, if shorter than the limit.
+    /// Returns the shortest closed walk from transaction `start` in `state` that ends in an accepting state, if it is
+    /// shorter than `limit`.
     #[allow(clippy::too_many_arguments)]
     fn closed<W: Walk>(
         &mut self,
@@ -438,7 +442,7 @@ impl Room {
         self.seen[begin as usize] = self.walk;
         let (mut layer, mut next, mut length) = (vec![begin], Vec::new(), 0);
         while !layer.is_empty() && length < limit {
-            // Edges out of pass nodes cost nothing: what they reach joins the layer first.
+            // Edges out of auxiliary nodes have length zero, so add their targets to the current layer first.
             let mut at = 0;
             while at < layer.len() {
                 let place = layer[at];
@@ -481,7 +485,7 @@ impl Room {
         Ok(None)
     }
 
-    /// Notes how a place was reached; false if it was reached before.
+    /// Records how a vertex was reached. Returns false if it was already visited.
     fn enter(&mut self, place: u32, from: u32, edge: u32) -> bool {
         let is_new = self.seen[place as usize] != self.walk;
         if is_new {
@@ -491,7 +495,7 @@ impl Room {
         is_new
     }
 
-    /// The walk from its beginning through a place along a last edge, pass nodes left out.
+    /// Reconstructs the walk from `begin` to `vertex` plus the final `edge`, omitting auxiliary nodes.
     fn walked<W: Walk>(&self, graph: &Graph, begin: u32, place: u32, edge: u32) -> Vec<Step> {
         let mut edges = vec![(place, edge)];
         let mut place = place;

@@ -1,4 +1,4 @@
-//! Anomalies that need no graph: counted, and the earliest of each kept with what shows it.
+//! Collects non-cyclic anomalies: counts each kind, and keeps its earliest occurrence as evidence.
 
 use crate::Value;
 use crate::history::OperationId;
@@ -6,36 +6,36 @@ use crate::history::OperationId;
 use super::level::Shape;
 use super::transactions::Transactions;
 
-/// The earliest of one kind.
+/// The earliest occurrence of one kind of anomaly, and the number of occurrences.
 #[derive(Clone, Debug)]
 pub(crate) struct Trouble {
     pub(crate) shape: Shape,
-    /// The reading transaction first, then the writing ones.
+    /// The reading transaction, followed by the writing ones.
     pub(crate) operations: Vec<OperationId>,
     pub(crate) key: Value,
     pub(crate) values: Vec<Value>,
     pub(crate) times: usize,
 }
 
-/// All kinds.
+/// The anomalies found so far, one entry per kind.
 #[derive(Debug, Default)]
 pub(crate) struct Troubles {
     pub(crate) list: Vec<Trouble>,
 }
 
 impl Troubles {
-    /// Two reads that contradict each other.
+    /// Records an anomaly whose evidence is the values of the reads `mops`.
     pub(crate) fn add(&mut self, read: &Transactions<'_>, shape: Shape, txns: &[u32], mop: u32, mops: &[u32]) {
         let values: Vec<&Value> = mops.iter().map(|mop| read.mops[*mop as usize].value).collect();
         self.add_values(read, shape, txns, mop, &values);
     }
 
-    /// A read that shows a value.
+    /// Records an anomaly whose evidence is one value seen by the read `mop`.
     pub(crate) fn add_value(&mut self, read: &Transactions<'_>, shape: Shape, txns: &[u32], mop: u32, value: &Value) {
         self.add_values(read, shape, txns, mop, &[value]);
     }
 
-    /// A read of the key of a micro-operation that shows values.
+    /// Records an anomaly on the key of `mop`, with `values` as evidence.
     pub(crate) fn add_values(
         &mut self,
         read: &Transactions<'_>,

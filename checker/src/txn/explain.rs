@@ -1,6 +1,6 @@
-//! Why one transaction comes before another, and every anomaly, in words with lines.
+//! Renders dependency edges and anomalies as sentences with line numbers.
 //!
-//! Nothing is decided here: an edge of a cycle is given, and what shows it is looked up again in the two transactions.
+//! This module makes no decisions. Given an edge of a cycle, it looks up the evidence for it in the two transactions.
 
 use crate::Value;
 use crate::history::{History, OperationId};
@@ -15,7 +15,7 @@ use super::registers::{self, Version};
 use super::transactions::{Call, Holds, Mop, NONE, Transactions};
 use super::versions::Versions;
 
-/// A transaction by its line, or by its place where it comes from no file.
+/// Names a transaction by its line number, or by its index if it was not read from a file.
 pub(crate) fn name(history: &History, id: OperationId) -> String {
     match history.operation(id).line {
         0 => format!("transaction {id}"),
@@ -23,10 +23,10 @@ pub(crate) fn name(history: &History, id: OperationId) -> String {
     }
 }
 
-/// Elements of a list that are shown.
+/// Maximum number of list elements shown.
 const ELEMENTS_MAX: usize = 8;
 
-/// A value in few words: of a long list the end, where the latest elements are.
+/// Formats a value briefly. A long list is cut to its tail, which has the latest elements.
 pub(crate) fn short(value: &Value) -> String {
     match value {
         Value::List(items) if items.len() > ELEMENTS_MAX => {
@@ -38,7 +38,7 @@ pub(crate) fn short(value: &Value) -> String {
     }
 }
 
-/// Everything an explanation is looked up in.
+/// The data needed to explain a cycle.
 pub(crate) struct Explainer<'a> {
     pub(crate) read: &'a Transactions<'a>,
     pub(crate) lists: &'a Lists,
@@ -52,7 +52,7 @@ impl Explainer<'_> {
         let operations: Vec<OperationId> = steps.iter().map(|step| self.read.id(step.from)).collect();
         let names: Vec<String> = operations.iter().map(|id| name(self.read.history, *id)).collect();
         let words = format!(
-            "{}: {} must each come before the next, and the last before the first",
+            "{}: {} form a cycle: each must precede the next, and the last must precede the first",
             cycle.anomaly.meaning(),
             names.join(", "),
         );
@@ -68,10 +68,10 @@ impl Explainer<'_> {
         }
     }
 
-    /// The same anomaly in fewer steps: the graph links neighbouring versions only, but who saw an element also depends
-    /// on who appended it long before, and who missed one misses all that came later.
+    /// Shortens a cycle without changing its anomaly. The graph links only adjacent versions, but a reader also depends
+    /// on the writers of all earlier elements, and misses all later ones.
     fn shortcut(&self, cycle: &Cycle) -> Vec<Step> {
-        // Longer ones would take longer to look through than anybody reads.
+        // A longer cycle is too slow to shorten and too long to read.
         const STEPS_MAX: usize = 128;
         let mut steps = cycle.steps.clone();
         while steps.len() <= STEPS_MAX {
@@ -102,7 +102,7 @@ impl Explainer<'_> {
         None
     }
 
-    /// Does one transaction depend on another in this way?
+    /// Returns whether there is evidence for the dependency `step`.
     fn shows(&self, step: &Step) -> bool {
         match step.label {
             Label::Ww => self.overwritten(step).is_some(),
@@ -121,7 +121,7 @@ impl Explainer<'_> {
             Label::Process => (Dependency::Process, Some(Why::SameClient)),
             Label::Realtime | Label::Pass => (Dependency::Realtime, Some(Why::RealTime)),
         };
-        let why = why.expect("whoever drew the edge saw why");
+        let why = why.expect("every edge in the graph has evidence");
         let words = sentence(self.read.history, from, to, dependency, &why);
         Edge { from, to, dependency, why, words }
     }
@@ -136,7 +136,7 @@ impl Explainer<'_> {
     fn overwritten(&self, step: &Step) -> Option<Why> {
         let appended = self.pairs(step).filter(|(one, other)| one.call == Call::Append && other.call == Call::Append);
         let place = |mop: &Mop<'_>| self.lists.place[mop.write as usize];
-        // Neighbours tell most.
+        // Prefer the closest pair of appends, which is the most informative.
         let best = appended
             .filter(|(one, other)| place(one) != NONE && place(one) < place(other))
             .min_by_key(|(one, other)| place(other) - place(one));
@@ -156,7 +156,7 @@ impl Explainer<'_> {
             Call::Append => other.list().iter().rev().position(|element| element == one.value),
             Call::Write | Call::Read => (one.value == other.value).then_some(0),
         };
-        // What it saw last is what it depends on.
+        // Prefer the latest element that the reader observed.
         let best = reads.filter_map(|(one, other)| Some((shows(&one, &other)?, one))).min_by_key(|(depth, _)| *depth);
         best.map(|(_, one)| Why::Saw { key: self.key(one), value: one.value.clone() })
     }
@@ -219,25 +219,26 @@ impl Explainer<'_> {
     }
 }
 
-/// An edge in one sentence.
+/// Describes an edge in one sentence.
 fn sentence(history: &History, from: OperationId, to: OperationId, dependency: Dependency, why: &Why) -> String {
     let (one, other) = (name(history, from), name(history, to));
     let clock = history.clock();
     match why {
         Why::Appended { key, first, then, read } => format!(
-            "{one} appended {first} to {key} and {other} appended {then} later: the read on {} shows it",
+            "{one} appended {first} to {key} and {other} appended {then} later, as the read on {} shows",
             name(history, *read)
         ),
         Why::Saw { key, value } => format!("{one} wrote {value} to {key}, and {other} read it"),
         Why::Missed { key, value } => format!("{one} read {key} without {value}, which {other} appended"),
         Why::SawInitial { key, written } => {
-            format!("{one} read {key} as it was at first, and {other} wrote {written} to it")
+            format!("{one} read the initial value of {key}, and {other} wrote {written} to it")
         }
         Why::SawReplaced { key, value, written } => {
-            format!("{one} read {key} = {value}, and {other} read the same and wrote {written} over it")
+            format!("{one} read {key} = {value}, and {other} read the same value and overwrote it with {written}")
         }
         Why::Assumed { key, before, after, earlier, later } => format!(
-            "{one} {} {key} = {before}, and {other} wrote {after}, which came later: {} showed {before} before {} showed {after}",
+            "{one} {} {key} = {before}, and {other} wrote the later version {after}: {} observed {before} before {} \
+             observed {after}",
             if dependency == Dependency::Ww { "wrote" } else { "read" },
             name(history, *earlier),
             name(history, *later),
@@ -247,30 +248,35 @@ fn sentence(history: &History, from: OperationId, to: OperationId, dependency: D
             format!("client {client} ran {one} before {other}")
         }
         Why::RealTime => format!(
-            "{one} ended at {}, before {other} began at {}",
+            "{one} completed at {}, before {other} began at {}",
             clock.show(history.operation(from).end()),
             clock.show(history.operation(to).invoke)
         ),
     }
 }
 
-/// An anomaly that needed no graph.
+/// Converts a non-cyclic anomaly into a finding.
 pub(crate) fn trouble(history: &History, found: &Trouble) -> Finding {
     let names: Vec<String> = found.operations.iter().map(|id| name(history, *id)).collect();
     let at = |number: usize| names.get(number).map_or("?", String::as_str);
     let value = |number: usize| found.values.get(number).map_or_else(String::new, short);
     let key = &found.key;
     let words = match found.shape {
-        Shape::NeverWritten => format!("{} read {} in {key}, but nobody ever wrote it", at(0), value(0)),
+        Shape::NeverWritten => format!("{} read {} in {key}, but that value was never written", at(0), value(0)),
         Shape::DuplicateElements => {
             format!("{} read {} in {key} more than once, but it was appended at most once", at(0), value(0))
         }
         Shape::G1a => format!("{} read {} in {key}, but {}, which wrote it, failed", at(0), value(0), at(1)),
         Shape::G1b => {
-            format!("{} read {key} as {} left it for a moment: it wrote {} and then more", at(0), at(1), value(0))
+            format!(
+                "{} read an intermediate state of {key}: {} wrote {} and then wrote the key again",
+                at(0),
+                at(1),
+                value(0)
+            )
         }
         Shape::DirtyUpdate => format!(
-            "{} appended {} to {key} on top of {}, which {} appended and which failed: the read on {} shows both",
+            "{} appended {} to {key} after {}, which was appended by the failed {}: the read on {} shows both",
             at(2),
             value(1),
             value(0),
@@ -278,13 +284,13 @@ pub(crate) fn trouble(history: &History, found: &Trouble) -> Finding {
             at(0)
         ),
         Shape::IncompatibleOrder => format!(
-            "{} read {key} = {}, and {} read {}: neither is the beginning of the other",
+            "{} read {key} = {}, and {} read {}: neither is a prefix of the other",
             at(0),
             value(0),
             at(1),
             value(1)
         ),
-        Shape::FutureRead => format!("{} read {} in {key} before it wrote it itself", at(0), value(0)),
+        Shape::FutureRead => format!("{} read {} in {key} before writing that value itself", at(0), value(0)),
         Shape::Internal if names.len() > 1 => format!(
             "{} read {} in {key} without {} before it, but {} appended {} first",
             at(0),
@@ -294,16 +300,14 @@ pub(crate) fn trouble(history: &History, found: &Trouble) -> Finding {
             value(0)
         ),
         Shape::Internal => {
-            format!("{} read {key} = {}, against what it had read or written there itself", at(0), value(0))
+            format!("{} read {key} = {}, which contradicts its own earlier read or write of that key", at(0), value(0))
         }
         Shape::LostUpdate => {
             format!("{} and {} both read {key} = {} and then both wrote {key}", at(0), at(1), value(0))
         }
-        Shape::CyclicVersions => format!(
-            "no order of the versions of {key} fits: {} and {} must each come before the other",
-            value(0),
-            value(1)
-        ),
+        Shape::CyclicVersions => {
+            format!("{key} has no valid version order: {} and {} must each precede the other", value(0), value(1))
+        }
         Shape::G0 | Shape::G1c | Shape::GSingle | Shape::GNonadjacent | Shape::G2Item => String::new(),
     };
     Finding {

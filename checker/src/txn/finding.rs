@@ -1,57 +1,57 @@
-//! What was found, with everything that somebody else needs to see that it is so.
+//! Transactional anomalies, with the evidence needed to verify them independently.
 
 use crate::Value;
 use crate::history::OperationId;
 
 use super::level::Anomaly;
 
-/// Why one transaction comes before another, provable from the few operations named.
+/// The evidence that one transaction (`from`) precedes another (`to`). It can be verified from the operations it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// Lists: `read` shows `first`, which the one appended, and `then`, which the other appended, comes after it there
-    /// or is not there yet.
+    /// Lists: transaction `read` observed `first`, which `from` appended. In that read `then`, which `to` appended, is
+    /// later or still absent.
     Appended {
         /// The key.
         key: Value,
-        /// What the one appended.
+        /// The element that `from` appended.
         first: Value,
-        /// What the other appended.
+        /// The element that `to` appended.
         then: Value,
-        /// An ok transaction with a read of the key.
+        /// A committed transaction that read the key.
         read: OperationId,
     },
-    /// The other read this, which the one wrote or appended.
+    /// `to` read a value that `from` wrote or appended.
     Saw {
         /// The key.
         key: Value,
-        /// What it saw.
+        /// The value read.
         value: Value,
     },
-    /// Lists: the one read the key without this, which the other appended.
+    /// Lists: `from` read the key without an element that `to` appended.
     Missed {
         /// The key.
         key: Value,
-        /// What was not there yet.
+        /// The missing element.
         value: Value,
     },
-    /// Registers: the one read what the key holds at first, and the other wrote it.
+    /// Registers: `from` read the key's initial value, and `to` wrote the key.
     SawInitial {
         /// The key.
         key: Value,
-        /// What the other wrote.
+        /// The value that `to` wrote.
         written: Value,
     },
-    /// Registers: the one read a value, and the other read the same value and then wrote the key.
+    /// Registers: `from` read a value, and `to` read the same value and then wrote the key.
     SawReplaced {
         /// The key.
         key: Value,
-        /// What both read.
+        /// The value that both read.
         value: Value,
-        /// What the other wrote.
+        /// The value that `to` wrote.
         written: Value,
     },
-    /// Registers whose keys are assumed to be linearizable or sequential: one transaction showed `before` before
-    /// another showed `after`; the one wrote or read `before`, the other wrote `after`.
+    /// Registers whose keys are assumed to be linearizable or sequential: version `before` was observed before version
+    /// `after`. `from` wrote or read `before`, and `to` wrote `after`.
     Assumed {
         /// The key.
         key: Value,
@@ -59,34 +59,34 @@ pub enum Why {
         before: Value,
         /// The later version.
         after: Value,
-        /// Who showed the earlier version first.
+        /// The transaction that observed the earlier version.
         earlier: OperationId,
-        /// Who showed the later version later.
+        /// The transaction that observed the later version afterwards.
         later: OperationId,
     },
-    /// The same client ran the one before the other.
+    /// The same client ran `from` before `to`.
     SameClient,
-    /// The one ended before the other began.
+    /// `from` completed before `to` began.
     RealTime,
 }
 
-/// How one transaction depends on another.
+/// The kind of a dependency edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dependency {
-    /// The other overwrote it.
+    /// Write-write: `to` overwrote a write of `from`.
     Ww,
-    /// The other read it.
+    /// Write-read: `to` read a write of `from`.
     Wr,
-    /// It read what the other overwrote.
+    /// Read-write (anti-dependency): `to` overwrote a version that `from` read.
     Rw,
-    /// The order of a client.
+    /// Process order: the same client ran `from` before `to`.
     Process,
-    /// The order of time.
+    /// Real-time order: `from` completed before `to` began.
     Realtime,
 }
 
 impl Dependency {
-    /// The name the field knows it by.
+    /// Returns the standard name of the dependency.
     pub fn name(self) -> &'static str {
         match self {
             Dependency::Ww => "ww",
@@ -101,35 +101,35 @@ impl Dependency {
 /// One edge of a cycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edge {
-    /// The transaction that comes before.
+    /// The earlier transaction.
     pub from: OperationId,
-    /// The transaction that comes after.
+    /// The later transaction.
     pub to: OperationId,
-    /// How the one depends on the other.
+    /// The kind of dependency.
     pub dependency: Dependency,
-    /// Why.
+    /// The evidence for the dependency.
     pub why: Why,
-    /// The same in one sentence, with its lines.
+    /// A one-sentence description, with line numbers.
     pub words: String,
 }
 
-/// One anomaly, shown by an example.
+/// An anomaly, with one example.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Which one.
+    /// The kind of anomaly.
     pub anomaly: Anomaly,
-    /// The operations that show it: the reading one first, then the writing ones; for a cycle in its order.
+    /// The operations that demonstrate it: the reader and then the writers, or the transactions of a cycle in order.
     pub operations: Vec<OperationId>,
-    /// The key, where one key shows it.
+    /// The key, if the anomaly concerns a single key.
     pub key: Option<Value>,
-    /// The values that show it.
+    /// The values involved.
     pub values: Vec<Value>,
-    /// The edges of a cycle.
+    /// The edges of the cycle. Empty for a non-cyclic anomaly.
     pub edges: Vec<Edge>,
-    /// Is it known that no cycle of this kind has fewer steps from a version to its neighbour?
+    /// Whether this is known to be a shortest cycle of its kind, counting edges between adjacent versions.
     pub is_shortest: bool,
-    /// How often it was seen; of cycles one is kept.
+    /// The number of occurrences. Always 1 for a cycle, because only one is kept.
     pub times: usize,
-    /// What happened, in one sentence.
+    /// A one-sentence description.
     pub words: String,
 }

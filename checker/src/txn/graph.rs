@@ -1,36 +1,37 @@
-//! The graph of dependencies: transactions, and a few nodes between them that keep the number of edges linear.
+//! The dependency graph: transactions, plus auxiliary nodes that keep the number of edges linear.
 //!
-//! "Each of these before each of those" takes as many edges as pairs. A *pass* node in between takes as many as there
-//! are nodes: an edge into a pass node carries the label, edges out of it carry [`Label::Pass`] and cost nothing. So a
-//! path from one transaction to another that leads through pass nodes only is one edge of the label it began with.
+//! Linking every source to every target takes a quadratic number of edges. Routing them through an *auxiliary* node
+//! takes a linear number. An edge into an auxiliary node carries the label; edges out of it carry `Label::Pass` and
+//! have length zero. A path between two transactions through auxiliary nodes only therefore counts as one edge, with
+//! the label of its first edge.
 //!
-//! Real time and the order of each client are chains of pass nodes, one for each end: exactly the reachability of the
-//! frontier (each transaction before those that began after its end, until another one comes between), in three edges
-//! a transaction however many are open at once.
+//! Real-time order and process order are chains of auxiliary nodes, one per completion. This gives the same
+//! reachability as the frontier construction (link each transaction to those that began after it completed, until
+//! another comes between), with three edges per transaction at any concurrency.
 
 use crate::history::NEVER;
 
 use super::budget::{Ended, Meter};
 use super::transactions::Transactions;
 
-/// Why one transaction comes before another.
+/// The kind of an edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Label {
-    /// It was overwritten by it.
+    /// Write-write: the target overwrote the source's write.
     Ww,
-    /// It was read by it.
+    /// Write-read: the target read the source's write.
     Wr,
-    /// It read what the other overwrote.
+    /// Read-write (anti-dependency): the target overwrote a version that the source read.
     Rw,
-    /// The same client ran it before.
+    /// The same client ran the source before the target.
     Process,
-    /// It ended before the other began.
+    /// The source completed before the target began.
     Realtime,
-    /// The edge goes on from a pass node.
+    /// A zero-length edge out of an auxiliary node.
     Pass,
 }
 
-/// One edge.
+/// A labeled, directed edge.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Edge {
     pub(crate) from: u32,
@@ -38,15 +39,15 @@ pub(crate) struct Edge {
     pub(crate) label: Label,
 }
 
-/// Edges while they are collected.
+/// The edge list from which a `Graph` is built.
 #[derive(Debug, Default)]
 pub(crate) struct Edges {
     pub(crate) list: Vec<Edge>,
-    /// Transactions come first, then pass nodes.
+    /// The number of nodes. Transactions are numbered first, then auxiliary nodes.
     pub(crate) nodes: u32,
 }
 
-/// Up to so many pairs, edges are as cheap as pass nodes.
+/// Up to this many source-target pairs per node, direct edges are no more expensive than auxiliary nodes.
 const PAIRS_PER_NODE: usize = 4;
 
 impl Edges {
@@ -59,7 +60,7 @@ impl Edges {
         self.nodes - 1
     }
 
-    /// An edge, unless from a transaction to itself.
+    /// Adds an edge, unless it is a self-loop.
     pub(crate) fn link(&mut self, from: u32, to: u32, label: Label, meter: &mut Meter) -> Result<(), Ended> {
         if from == to {
             return Ok(());
@@ -73,7 +74,7 @@ impl Edges {
         Ok(())
     }
 
-    /// Each of the sources before each of the targets, but none before itself. Targets are distinct.
+    /// Links every source to every target except itself. The targets must be distinct.
     pub(crate) fn link_all(
         &mut self,
         sources: &[u32],
@@ -89,8 +90,8 @@ impl Edges {
             }
             return Ok(());
         }
-        // A source that is a target too must not come back to itself: targets are in a row, a chain of pass nodes runs
-        // along it in each direction, and a source enters both beside its own place.
+        // A source that is also a target must not reach itself. Line up the targets and run a chain of auxiliary nodes
+        // along them in each direction. Such a source enters both chains next to its own position.
         let mut places: Vec<(u32, usize)> =
             targets.iter().enumerate().map(|(place, target)| (*target, place)).collect();
         places.sort_unstable();
@@ -121,7 +122,7 @@ impl Edges {
         Ok(())
     }
 
-    /// The order of each client. One of unknown outcome has no end, so nothing comes after it.
+    /// Adds process-order edges. A transaction with an unknown outcome never completes, so it precedes nothing.
     pub(crate) fn link_processes(&mut self, read: &Transactions<'_>, meter: &mut Meter) -> Result<(), Ended> {
         let count = read.txns.len();
         meter.take::<u32>(count)?;
@@ -147,7 +148,7 @@ impl Edges {
         Ok(())
     }
 
-    /// Real time: each that ended before each that began later.
+    /// Adds real-time edges: each transaction precedes those that began after it completed.
     pub(crate) fn link_times(&mut self, read: &Transactions<'_>, meter: &mut Meter) -> Result<(), Ended> {
         let count = read.txns.len();
         meter.take::<(i64, u32)>(2 * count)?;
@@ -161,7 +162,7 @@ impl Edges {
         self.nodes += ends.len() as u32;
         let mut ended = 0;
         for (begin, txn) in begins {
-            // Intervals are closed: what ends at the moment of a beginning may have overlapped.
+            // Intervals are closed: a transaction that completes at the instant another begins may overlap it.
             while ended < ends.len() && ends[ended].0 < begin {
                 let pass = first + ended as u32;
                 self.link(ends[ended].1, pass, Label::Realtime, meter)?;
@@ -179,13 +180,13 @@ impl Edges {
     }
 }
 
-/// Edges by the node they leave.
+/// The graph as adjacency lists, in compressed sparse row form.
 #[derive(Debug)]
 pub(crate) struct Graph {
     starts: Vec<u32>,
     targets: Vec<u32>,
     labels: Vec<Label>,
-    /// Nodes below this are transactions.
+    /// The number of transactions. Nodes below this index are transactions.
     pub(crate) transactions: u32,
 }
 
@@ -216,7 +217,7 @@ impl Graph {
         self.starts.len() - 1
     }
 
-    /// The numbers of the edges that leave a node.
+    /// Returns the indices of a node's outgoing edges.
     #[inline]
     pub(crate) fn leaving(&self, node: u32) -> std::ops::Range<u32> {
         self.starts[node as usize]..self.starts[node as usize + 1]

@@ -1,35 +1,38 @@
-//! Isolation levels, anomalies, and which level forbids which anomaly: data, nothing computed from a history.
+//! Isolation levels, anomalies, and the table of which level forbids which anomaly. Nothing here depends on a history.
 //!
-//! A level is an isolation (what data dependencies may look like) together with an order (what else counts as "before":
-//! nothing, the order of each client, or real time). The table [`FORBIDDEN`] says for each anomaly the weakest
-//! isolations that forbid it; what forbids it at one isolation forbids it at every stronger one, and an anomaly that
-//! needs real time or the order of a client is forbidden only by levels that promise that order. So a level that holds
-//! implies every weaker one by construction.
+//! A level combines an isolation (constraints on data dependencies) with an order (additional precedence: none, process
+//! order, or real time). [`FORBIDDEN`] lists for each anomaly the weakest isolations that forbid it; every stronger
+//! isolation forbids it too. An anomaly that needs real-time or process edges is forbidden only by levels that
+//! guarantee that order. By construction, a level that holds implies every weaker one.
 //!
-//! Sources: Adya, *Weak Consistency* (MIT, 1999), chapters 3 and 4, for G0, G1a, G1b, G1c, G-SI, G2-item and the
-//! levels PL-1, PL-2, PL-2.99, PL-SI, PL-3; Bailis et al., *Highly Available Transactions* (VLDB 2014), for lost
-//! update; Cerone, Bernardi and Gotsman, *A Framework for Transactional Consistency Models with Atomic Visibility*
-//! (CONCUR 2015), for the internal axiom; Cerone and Gotsman, *Analysing Snapshot Isolation* (PODC 2016), for
-//! nonadjacent anti-dependencies; Daudjee and Salem, *Lazy Database Replication with Snapshot Isolation* (VLDB 2006),
-//! for the strong-session and strong forms; Kingsbury and Alvaro, *Elle* (VLDB 2020), for what only lists can show.
+//! Sources:
+//! - Adya, *Weak Consistency* (MIT, 1999), chapters 3 and 4: G0, G1a, G1b, G1c, G-SI, G2-item and the levels PL-1,
+//!   PL-2, PL-2.99, PL-SI, PL-3.
+//! - Bailis et al., *Highly Available Transactions* (VLDB 2014): lost update.
+//! - Cerone, Bernardi and Gotsman, *A Framework for Transactional Consistency Models with Atomic Visibility* (CONCUR
+//!   2015): the internal consistency axiom.
+//! - Cerone and Gotsman, *Analysing Snapshot Isolation* (PODC 2016): nonadjacent anti-dependencies.
+//! - Daudjee and Salem, *Lazy Database Replication with Snapshot Isolation* (VLDB 2006): the strong-session and strong
+//!   variants.
+//! - Kingsbury and Alvaro, *Elle* (VLDB 2020): anomalies that only lists reveal.
 
-/// What a level promises about data.
+/// A level's guarantee about data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
-    /// PL-1: writes of two transactions are not interleaved.
+    /// PL-1: the writes of two transactions are not interleaved.
     ReadUncommitted,
-    /// PL-2: nobody depends on what was undone, is unfinished, or depends on oneself.
+    /// PL-2: no aborted reads, intermediate reads or circular information flow.
     ReadCommitted,
-    /// PL-SI: each transaction reads from one snapshot, and the first committer of two writers wins.
+    /// PL-SI: each transaction reads from one snapshot, and of two concurrent writers the first to commit wins.
     SnapshotIsolation,
-    /// PL-2.99: serializable but for predicates.
+    /// PL-2.99: serializable except for predicate reads.
     RepeatableRead,
-    /// PL-3: some order of whole transactions explains every answer.
+    /// PL-3: some serial order of the transactions explains every result.
     Serializable,
 }
 
 impl Isolation {
-    /// From the weakest up.
+    /// All values, weakest first.
     pub const ALL: [Isolation; 5] = [
         Isolation::ReadUncommitted,
         Isolation::ReadCommitted,
@@ -38,7 +41,7 @@ impl Isolation {
         Isolation::Serializable,
     ];
 
-    /// Does whatever satisfies this one satisfy the other?
+    /// Returns whether every history that satisfies `self` also satisfies `weaker`.
     pub fn implies(self, weaker: Isolation) -> bool {
         use Isolation::{ReadCommitted, ReadUncommitted, RepeatableRead, Serializable, SnapshotIsolation};
         match self {
@@ -61,19 +64,19 @@ impl Isolation {
     }
 }
 
-/// What counts as "before" besides data.
+/// The precedence that a level enforces in addition to data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
-    /// Nothing.
+    /// Data dependencies only.
     Data,
-    /// The transactions of one client, in its order.
+    /// Process order: each client's transactions, in the order it ran them.
     Process,
-    /// A transaction that ended before another began, and the order of each client.
+    /// Real-time order (a transaction precedes those that began after it completed), plus process order.
     Realtime,
 }
 
 impl Order {
-    /// From the weakest up.
+    /// All values, weakest first.
     pub const ALL: [Order; 3] = [Order::Data, Order::Process, Order::Realtime];
 
     fn prefix(self) -> &'static str {
@@ -85,12 +88,12 @@ impl Order {
     }
 }
 
-/// A level that a history of transactions can be held to.
+/// A consistency level for transactional histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level {
-    /// What else counts as "before".
+    /// The additional precedence that the level enforces.
     pub order: Order,
-    /// What it promises about data.
+    /// The guarantee about data dependencies.
     pub isolation: Isolation,
 }
 
@@ -98,18 +101,18 @@ impl Level {
     /// Strict serializability: the default.
     pub const STRICT_SERIALIZABLE: Level = Level { order: Order::Realtime, isolation: Isolation::Serializable };
 
-    /// Every level, from the strongest down.
+    /// Returns every level, strongest first.
     pub fn all() -> impl Iterator<Item = Level> {
         let orders = Order::ALL.into_iter().rev();
         orders.flat_map(|order| Isolation::ALL.into_iter().rev().map(move |isolation| Level { order, isolation }))
     }
 
-    /// The name used on the command line and in output.
+    /// Returns the name used on the command line and in output.
     pub fn name(self) -> String {
         format!("{}{}", self.order.prefix(), self.isolation.name())
     }
 
-    /// The level of that name; `strong-` is another word for `strict-`.
+    /// Parses a level name. The prefix `strong-` is a synonym for `strict-`.
     pub fn from_name(name: &str) -> Option<Self> {
         let strict = match name.strip_prefix("strong-") {
             Some(rest) if !rest.starts_with("session-") => format!("strict-{rest}"),
@@ -118,19 +121,20 @@ impl Level {
         Level::all().find(|level| level.name() == strict)
     }
 
-    /// Does whatever satisfies this one satisfy the other?
+    /// Returns whether every history that satisfies `self` also satisfies `weaker`.
     pub fn implies(self, weaker: Level) -> bool {
         self.order >= weaker.order && self.isolation.implies(weaker.isolation)
     }
 
-    /// May a history at this level not show the anomaly?
+    /// Returns whether this level forbids the anomaly.
     pub fn forbids(self, anomaly: Anomaly) -> bool {
-        let row = FORBIDDEN.iter().find(|row| row.shape == anomaly.shape).expect("every shape has its row");
+        let row =
+            FORBIDDEN.iter().find(|row| row.shape == anomaly.shape).expect("every anomaly kind has a row in FORBIDDEN");
         self.order >= anomaly.order && row.by.iter().any(|weakest| self.isolation.implies(*weakest))
     }
 }
 
-/// What is wrong, whatever else counts as "before".
+/// The kind of an anomaly, independent of the order it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum Shape {
@@ -151,54 +155,55 @@ pub enum Shape {
     G2Item,
 }
 
-/// An anomaly: its shape, and the order that it needs to be one.
+/// An anomaly: its kind, and the order under which it occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Anomaly {
-    /// The order that its edges need.
+    /// The order that the anomaly's edges need.
     pub order: Order,
-    /// What is wrong.
+    /// The kind of anomaly.
     pub shape: Shape,
 }
 
 impl Anomaly {
-    /// An anomaly of data alone.
+    /// Returns the anomaly of this kind that involves data dependencies only.
     pub const fn data(shape: Shape) -> Self {
         Anomaly { order: Order::Data, shape }
     }
 
-    /// The name the field knows it by.
+    /// The standard name of the anomaly.
     pub fn name(self) -> String {
         let suffix = match self.order {
             Order::Data => "",
             Order::Process => "-process",
             Order::Realtime => "-realtime",
         };
-        let row = FORBIDDEN.iter().find(|row| row.shape == self.shape).expect("every shape has its row");
+        let row =
+            FORBIDDEN.iter().find(|row| row.shape == self.shape).expect("every anomaly kind has a row in FORBIDDEN");
         format!("{}{suffix}", row.name)
     }
 
-    /// What it is, in a few words.
+    /// A short description of the anomaly.
     pub fn meaning(self) -> &'static str {
-        FORBIDDEN.iter().find(|row| row.shape == self.shape).expect("every shape has its row").meaning
+        FORBIDDEN.iter().find(|row| row.shape == self.shape).expect("every anomaly kind has a row in FORBIDDEN").meaning
     }
 }
 
-/// One row of the table.
+/// One row of [`FORBIDDEN`].
 #[derive(Debug)]
 pub struct Row {
-    /// The anomaly.
+    /// The kind of anomaly.
     pub shape: Shape,
-    /// The name the field knows it by.
+    /// The standard name of the anomaly.
     pub name: &'static str,
-    /// The weakest isolations that forbid it.
+    /// The weakest isolations that forbid the anomaly.
     pub by: &'static [Isolation],
-    /// What it is, in a few words.
+    /// A short description of the anomaly.
     pub meaning: &'static str,
-    /// Who says so.
+    /// The reference in the literature.
     pub source: &'static str,
 }
 
-/// Which isolation forbids which anomaly.
+/// The isolations that forbid each kind of anomaly.
 pub const FORBIDDEN: [Row; 15] = {
     use Isolation::{ReadCommitted, ReadUncommitted, RepeatableRead, SnapshotIsolation};
     const fn row(
@@ -215,32 +220,32 @@ pub const FORBIDDEN: [Row; 15] = {
             Shape::NeverWritten,
             "never-written",
             &[ReadUncommitted],
-            "a read shows a value that nobody wrote",
-            "every level: a version is made by a transaction (Adya 1999, 3.1)",
+            "a read returns a value that was never written",
+            "all levels: every version is created by a transaction (Adya 1999, 3.1)",
         ),
         row(
             Shape::DuplicateElements,
             "duplicate-elements",
             &[ReadUncommitted],
-            "a read shows an element twice that was appended once",
-            "Elle 2020, 6.1: no history of Adya's has it",
+            "a read contains an element twice that was appended once",
+            "Elle 2020, 6.1: impossible in any Adya history",
         ),
         row(
             Shape::CyclicVersions,
             "cyclic-versions",
             &[ReadUncommitted],
-            "the versions of a key must each come before the other",
+            "the version order of a key has a cycle",
             "Elle 2020, 6.1; versions are totally ordered (Adya 1999, 3.1)",
         ),
-        row(Shape::G0, "G0", &[ReadUncommitted], "a cycle of overwrites (dirty write)", "Adya 1999, PL-1"),
-        row(Shape::G1a, "G1a", &[ReadCommitted], "a read of what an aborted transaction wrote", "Adya 1999, PL-2"),
         row(
-            Shape::G1b,
-            "G1b",
-            &[ReadCommitted],
-            "a read of what a transaction wrote and overwrote itself",
-            "Adya 1999, PL-2",
+            Shape::G0,
+            "G0",
+            &[ReadUncommitted],
+            "a cycle of write-write dependencies (dirty write)",
+            "Adya 1999, PL-1",
         ),
+        row(Shape::G1a, "G1a", &[ReadCommitted], "a read of an aborted transaction's write", "Adya 1999, PL-2"),
+        row(Shape::G1b, "G1b", &[ReadCommitted], "a read of a transaction's intermediate write", "Adya 1999, PL-2"),
         row(
             Shape::DirtyUpdate,
             "dirty-update",
@@ -252,21 +257,21 @@ pub const FORBIDDEN: [Row; 15] = {
             Shape::IncompatibleOrder,
             "incompatible-order",
             &[ReadCommitted],
-            "two reads that no one order of appends explains",
+            "two reads disagree on the order of appends",
             "Elle 2020, 6.1: implies G1a",
         ),
         row(
             Shape::FutureRead,
             "future-read",
             &[ReadCommitted],
-            "a transaction reads what it writes only later",
+            "a transaction reads its own later write",
             "Elle: implies G1c",
         ),
         row(
             Shape::G1c,
             "G1c",
             &[ReadCommitted],
-            "a cycle of overwrites and reads (circular information flow)",
+            "a cycle of write-write and write-read dependencies (circular information flow)",
             "Adya 1999, PL-2",
         ),
         row(
@@ -288,14 +293,14 @@ pub const FORBIDDEN: [Row; 15] = {
             "G-single",
             &[SnapshotIsolation, RepeatableRead],
             "a cycle with one anti-dependency (read skew)",
-            "Adya 1999, PL-2+ and G-SIb; its anti-dependency is of an item, so PL-2.99 too",
+            "Adya 1999, PL-2+ and G-SIb; also PL-2.99, because it is an item anti-dependency",
         ),
         row(
             Shape::GNonadjacent,
             "G-nonadjacent",
             &[SnapshotIsolation, RepeatableRead],
-            "a cycle in which no two anti-dependencies are neighbours (long fork)",
-            "Cerone and Gotsman 2016, theorem 9; its anti-dependencies are of items, so PL-2.99 too",
+            "a cycle in which no two anti-dependencies are adjacent (long fork)",
+            "Cerone and Gotsman 2016, theorem 9; also PL-2.99, because they are item anti-dependencies",
         ),
         row(
             Shape::G2Item,

@@ -1,14 +1,15 @@
-//! Lists: a read shows the whole history of its key, so reads order its appends.
+//! Dependency inference for list-append keys. A read returns the key's whole history, so reads order the appends.
 //!
-//! The longest read of a key is its order; every other read should be a prefix of it. Where two reads contradict each
-//! other, only what all reads begin with is trusted. What is appended but stands in no trusted read comes after all that
-//! does: a state without it was read. So a key that is appended to once is ordered even if nobody reads it.
+//! The longest read of a key gives its version order, and every other read should be a prefix of it. If two reads
+//! conflict, only the prefix common to all reads is trusted. An append that appears in no trusted read follows all
+//! those that do, because a state without it was read. A key with a single append is therefore ordered even if it is
+//! never read.
 //!
-//! Failed appends take no part in the order of what was committed; a read that shows one is G1a.
+//! Failed appends are not part of the committed order. A read that contains one is an aborted read (G1a).
 //!
-//! Linear: each read is compared once with the longest of its key, nothing is hashed but the longest itself.
+//! The cost is linear: each read is compared once with the longest read of its key, and only the longest is hashed.
 //!
-//! Source: Kingsbury and Alvaro, *Elle* (VLDB 2020), sections 4.2 and 5.
+//! See Kingsbury and Alvaro, *Elle* (VLDB 2020), sections 4.2 and 5.
 
 use crate::Value;
 use crate::history::value::FastSet;
@@ -19,25 +20,26 @@ use super::graph::{Edges, Label};
 use super::level::Shape;
 use super::transactions::{Call, Holds, NONE, Transactions};
 
-/// A read that shows something beyond what is trusted.
+/// Marks a read that contains elements outside the trusted prefix.
 pub(crate) const BEYOND: u32 = NONE - 1;
 
-/// What is known about the lists.
+/// The inferred version order of all list keys.
 pub(crate) struct Lists {
-    /// For each key the longest read, or [`NONE`].
+    /// For each key, its longest read, or `NONE`.
     pub(crate) longest: Vec<u32>,
-    /// For each write its place among the committed trusted ones of its key, or [`NONE`].
+    /// For each write, its position among the committed, trusted writes of its key, or `NONE`.
     pub(crate) place: Vec<u32>,
-    /// For each read how many committed trusted elements it shows, or [`BEYOND`]; [`NONE`] for what is no read of a list.
+    /// For each read, the number of committed, trusted elements it contains, or `UNTRUSTED`. `NONE` for other
+    /// micro-operations.
     pub(crate) state: Vec<u32>,
 }
 
-/// The longest read of a key without repetitions.
+/// The longest read of a key, with duplicates removed.
 struct Longest<'a> {
     raw: &'a [Value],
-    /// The number of the write of each distinct element, or [`NONE`] if nobody wrote it.
+    /// For each distinct element, the index of its write, or `NONE` if it was never written.
     writes: Vec<u32>,
-    /// How many distinct elements the first so many have; empty if all are distinct.
+    /// For each prefix length, the number of distinct elements in it. Empty if all elements are distinct.
     distinct: Vec<u32>,
     elements: Vec<&'a Value>,
 }
@@ -63,18 +65,18 @@ impl<'a> Longest<'a> {
                 longest.distinct.push(longest.writes.len() as u32);
             }
         }
-        // The places were only marks.
+        // `position` served only as a visited set here; reset it.
         longest.writes.iter().filter(|write| **write != NONE).for_each(|write| place[*write as usize] = NONE);
         longest
     }
 
-    /// How many distinct elements a prefix of so many has.
+    /// Returns the number of distinct elements among the first `prefix`.
     fn distinct(&self, prefix: usize) -> usize {
         if self.distinct.is_empty() { prefix } else { self.distinct[prefix] as usize }
     }
 }
 
-/// The first appearance of each element.
+/// Returns the first occurrence of each element.
 fn distinct(list: &[Value]) -> Vec<&Value> {
     let mut seen = FastSet::default();
     list.iter().filter(|element| seen.insert(*element)).collect()
@@ -115,7 +117,7 @@ impl Lists {
         meter: &mut Meter,
     ) -> Result<(), Ended> {
         let length = |mop: &u32| read.mops[*mop as usize].list().len();
-        // Of several longest reads the first.
+        // On a tie, take the first longest read.
         let longest_read = reads.iter().copied().rev().max_by_key(length);
         let raw = longest_read.map_or(&[][..], |mop| read.mops[mop as usize].list());
         self.longest[key as usize] = longest_read.unwrap_or(NONE);
@@ -132,7 +134,8 @@ impl Lists {
         Ok(())
     }
 
-    /// Compares every read with the longest; how many distinct elements may be trusted.
+    /// Compares every read with the longest. Returns a summary per read and the length of the trusted prefix, in
+    /// distinct elements.
     fn compare<'a>(
         &mut self,
         read: &Transactions<'a>,
@@ -178,11 +181,12 @@ impl Lists {
     fn duplicate(&self, read: &Transactions<'_>, mop: u32, troubles: &mut Troubles) {
         let mut seen = FastSet::default();
         let list = read.mops[mop as usize].list();
-        let twice = list.iter().find(|element| !seen.insert(*element)).expect("an element is there twice");
+        let twice = list.iter().find(|element| !seen.insert(*element)).expect("the list contains a duplicate");
         troubles.add_value(read, Shape::DuplicateElements, &[read.mops[mop as usize].txn], mop, twice);
     }
 
-    /// Numbers what is trusted and committed; for each count of distinct elements how many of them are that.
+    /// Assigns positions to the trusted, committed writes. Returns, for each prefix length, the number of such writes
+    /// in it.
     fn trust(&mut self, read: &Transactions<'_>, longest: &Longest<'_>, trusted: usize) -> Vec<u32> {
         let mut committed = vec![0];
         let mut count = 0;
@@ -212,7 +216,7 @@ impl Lists {
         }
     }
 
-    /// What each read shows that it may not: values of failed transactions, of nobody, and of unfinished ones.
+    /// Checks each read for aborted (G1a), never-written and intermediate (G1b) values.
     fn judge_reads<'a>(
         &self,
         read: &Transactions<'a>,
@@ -263,7 +267,7 @@ impl Lists {
         Ok(())
     }
 
-    /// The write of the last element of a read.
+    /// Returns the write of a read's last element.
     fn last_write<'a>(
         &self,
         read: &Transactions<'a>,
@@ -271,7 +275,7 @@ impl Lists {
         longest: &Longest<'a>,
         last: &'a Value,
     ) -> Option<u32> {
-        // The last element of a prefix without repetitions is the last of its distinct elements.
+        // Fast path: for a prefix without duplicates, the longest read already has the write.
         let is_plain = of_read.elements == read.mops[of_read.mop as usize].list().len();
         if of_read.is_prefix && is_plain && longest.distinct.is_empty() && of_read.elements > 0 {
             let write = longest.writes[of_read.elements - 1];
@@ -280,7 +284,7 @@ impl Lists {
         read.find(read.mops[of_read.mop as usize].key, last)
     }
 
-    /// A committed append on top of a failed one.
+    /// Reports dirty updates: a committed append that follows a failed one.
     fn dirty_updates(&self, read: &Transactions<'_>, longest: &Longest<'_>, troubles: &mut Troubles) {
         let mut failed = None;
         for write in longest.writes.iter().copied().filter(|write| *write != NONE) {
@@ -297,10 +301,10 @@ impl Lists {
         }
     }
 
-    /// A transaction that reads what it appends only later.
+    /// Reports transactions that read an element before appending it themselves.
     fn future_reads(&self, read: &Transactions<'_>, appends: &[u32], troubles: &mut Troubles) {
-        // The reads of the transaction so far: of the trusted ones only the longest counts, since each shows exactly the
-        // first so many committed elements.
+        // The transaction's reads so far. Of the trusted ones only the longest matters, because each is a prefix of the
+        // committed elements.
         let (mut txn, mut longest, mut others): (u32, Option<(u32, u32)>, Vec<u32>) = (NONE, None, Vec::new());
         for write in appends {
             let mop = read.mops[read.writes[*write as usize].mop as usize];
@@ -328,7 +332,8 @@ impl Lists {
         }
     }
 
-    /// What a transaction appended later stands behind what it appended before, and never without it.
+    /// Checks that a transaction's appends appear in program order, and that a later one never appears without an
+    /// earlier one.
     fn own_order(&self, read: &Transactions<'_>, key: u32, appends: &[u32], troubles: &mut Troubles) {
         for pair in appends.windows(2) {
             let [first, then] = [pair[0], pair[1]].map(|write| read.mops[read.writes[write as usize].mop as usize]);
@@ -396,24 +401,24 @@ impl Lists {
     }
 }
 
-/// The writer of the last element of a read that did not fail.
+/// Returns the writer of a read's last element, skipping failed transactions.
 fn last_committed(read: &Transactions<'_>, mop: u32) -> Option<u32> {
     let mop = read.mops[mop as usize];
     let writers = mop.list().iter().rev().filter_map(|element| read.find(mop.key, element));
     writers.map(|write| read.writer(write)).find(|writer| !read.txn(*writer).is_failed())
 }
 
-/// A read as far as it was compared.
+/// The result of comparing one read with the longest read.
 #[derive(Clone, Copy)]
 struct Shown {
     mop: u32,
-    /// How many distinct elements it shows.
+    /// The number of distinct elements in the read.
     elements: usize,
-    /// Are they the first so many of the longest read?
+    /// Whether those elements are a prefix of the longest read.
     is_prefix: bool,
 }
 
-/// The ok reads and the writes of each key.
+/// An index of the committed reads and the writes of each key.
 pub(crate) struct Touches {
     starts: Vec<[u32; 2]>,
     reads: Vec<u32>,

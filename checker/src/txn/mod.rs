@@ -1,22 +1,23 @@
-//! Transactions: which isolation a history of them shows, by Elle's method.
+//! Transactional isolation checker, using Elle's method.
 //!
-//! A transaction is a list of micro-operations on several keys, so nothing here is judged key by key. From what reads
-//! show it is inferred which transaction overwrote, was read by, or was missed by which other ([`lists`], [`registers`]);
-//! the order of each client and real time are added. A cycle in that graph is an anomaly, and its kind tells which levels
-//! it breaks ([`level`] has the table). Anomalies without a cycle are found on the way.
+//! A transaction is a list of micro-operations on multiple keys, so the history is checked as a whole. Write-write,
+//! write-read and read-write dependencies are inferred from the reads (`lists`, `registers`), and process and real-time
+//! edges are added. A cycle in this graph is an anomaly, and its kind determines which isolation levels it violates
+//! (see [`FORBIDDEN`]). Non-cyclic anomalies are detected during inference.
 //!
-//! For lists the verdict is exact: what reads show fixes the order of every key as far as any answer depends on it. For
-//! registers the order of versions is known in part, so `ok` means that no anomaly was found. Predicates are not
-//! judged: no micro-operation here has one.
+//! For lists the verdict is exact: the reads determine each key's version order as far as any result depends on it. For
+//! registers the version order is only partly known, so `ok` means only that no anomaly was found. Predicate anomalies
+//! are not checked, because no micro-operation has a predicate.
 //!
-//! What a transaction of unknown outcome read says nothing; what it wrote counts once somebody sees it. Failed ones never
-//! happened; whoever sees their writes has G1a.
+//! The reads of a transaction with an unknown outcome are ignored; its writes count once they are observed. Failed
+//! transactions have no effect, so reading one of their writes is an aborted read (G1a).
 //!
-//! Near-linear: one comparison of each read with the longest of its key, and one pass for the components of a graph with
-//! a few edges for each micro-operation. Only what is in a component is looked at again. Time and bytes are those of
-//! [`crate::Budget`]; what was found when they end is told, and the levels not decided by it are unknown.
+//! The cost is near-linear: each read is compared once with the longest read of its key, and one pass finds the
+//! strongly connected components of a graph with a few edges per micro-operation. Only those components are examined
+//! further. Time and memory are bounded by `Budget`. If it runs out, the findings so far are reported and the levels
+//! they do not decide are unknown.
 //!
-//! Source: Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations* (VLDB 2020).
+//! See Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations* (VLDB 2020).
 
 mod budget;
 mod components;
@@ -54,16 +55,16 @@ use lists::Lists;
 use transactions::{Holds, Transactions, Unread};
 use versions::Versions;
 
-/// Is this a history of transactions? Then it is judged as a whole.
+/// Returns whether the history contains transactions, and must therefore be checked as a whole.
 pub fn is_transactional(history: &History) -> bool {
     history.operations().iter().any(|operation| operation.kind == Kind::Txn)
 }
 
-/// Judges a history of transactions.
+/// Checks a history of transactions.
 ///
 /// # Errors
-/// A call that is no transaction, a micro-operation that is none of append, w and r, or a value written twice to a key:
-/// with its line.
+/// Returns an error with the line number if an operation is not a transaction, a micro-operation is not `append`, `w`
+/// or `r`, or a value is written twice to the same key.
 pub fn check_transactions(history: &History, options: &TxnOptions) -> Result<TxnReport, ReadError> {
     let mut meter = Meter::start(options.budget, &options.stop);
     let mut report = TxnReport {

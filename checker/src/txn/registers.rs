@@ -1,12 +1,12 @@
-//! Registers: a read names its write, but not what came before it.
+//! Dependency inference for register keys. A read identifies its write, but not the versions before it.
 //!
-//! What is certain about the order of versions: the initial one comes before all others, and a transaction that reads
-//! a version before its own first write of the key installs a later one (the other way round it would depend on itself:
-//! G1c). So reads of the initial version come before every write of the key, and reads of a version before whoever read
-//! the same version and then wrote. An order that data does not show is not assumed, unless the caller does
-//! ([`super::versions`]).
+//! Two facts about the version order are certain. The initial version precedes all others. A transaction that reads a
+//! version before its own first write of the key installs a later version (otherwise it would depend on itself, which
+//! is G1c). So readers of the initial version precede every writer of the key, and readers of a version precede every
+//! transaction that read the same version and then wrote. No further order is assumed unless the caller requests it
+//! (see `RegisterOrder`).
 //!
-//! Source: Kingsbury and Alvaro, *Elle* (VLDB 2020), section 5.2.
+//! See Kingsbury and Alvaro, *Elle* (VLDB 2020), section 5.2.
 
 use super::budget::{Ended, Meter};
 use super::direct_anomalies::Troubles;
@@ -15,10 +15,10 @@ use super::level::Shape;
 use super::lists::Touches;
 use super::transactions::{Call, Holds, NONE, Transactions};
 
-/// The version that a key begins with.
+/// The id of a key's initial version.
 const INITIAL: u32 = NONE - 1;
 
-/// Infers the edges of all registers.
+/// Infers the dependency edges of all register keys.
 pub(crate) fn infer(
     read: &Transactions<'_>,
     edges: &mut Edges,
@@ -38,7 +38,7 @@ pub(crate) fn infer(
     Ok(())
 }
 
-/// What a read of a register shows.
+/// The version that a register read observed.
 pub(crate) enum Version {
     Initial,
     Written(u32),
@@ -112,7 +112,8 @@ fn of_key(
     Ok(())
 }
 
-/// The transactions that read a written version of the key before their first write of it: version and transaction.
+/// Returns (version, transaction) pairs for the transactions that read a written version of the key before their first
+/// write to it.
 fn updates(read: &Transactions<'_>, writes: &[u32]) -> Vec<(u32, u32)> {
     let mut updates = Vec::new();
     for write in writes {
@@ -125,7 +126,7 @@ fn updates(read: &Transactions<'_>, writes: &[u32]) -> Vec<(u32, u32)> {
         while before != NONE {
             let earlier = read.mops[before as usize];
             if earlier.call != Call::Read {
-                // Not the first write: whatever was read was counted there.
+                // This is not the transaction's first write of the key; its earlier reads were counted with that one.
                 updates.truncate(start);
                 break;
             }

@@ -1,13 +1,14 @@
-//! Reports on transactions as text for readers and as JSON for programs.
+//! Renders transaction reports as text and as JSON.
 //!
-//! A cycle is drawn from top to bottom, each transaction with its client and line, each edge with its sentence:
+//! A cycle is drawn top to bottom. Each transaction is shown with its client and line, and each edge with its
+//! explanation:
 //!
 //! ```text
 //! T1  c1  line 3  [r a []]
 //!  │  rw  line 3 read a without 1, which line 1 appended
 //!  ▼
 //! T2  c0  line 1  [append a 1]
-//!  │  realtime  line 1 ended at 0.020s, before line 3 began at 0.030s
+//!  │  realtime  line 1 completed at 0.020s, before line 3 began at 0.030s
 //!  ▼
 //! T1
 //! ```
@@ -28,17 +29,17 @@ use super::level::Level;
 use super::report::TxnReport;
 use super::transactions::{Call, parts};
 
-/// What was asked of a history of transactions.
+/// The check requested for a transactional history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnAsked {
-    /// Does it hold at this level?
+    /// Check one level.
     Level(Level),
-    /// At which levels does it hold? The verdict is that on strict serializability.
+    /// Find the strongest levels that hold. The verdict is the one for strict serializability.
     Strongest,
 }
 
 impl TxnAsked {
-    /// The level that the verdict is about.
+    /// Returns the level that the verdict refers to.
     pub fn level(self) -> Level {
         match self {
             TxnAsked::Level(level) => level,
@@ -47,18 +48,18 @@ impl TxnAsked {
     }
 }
 
-/// Findings shown in full.
+/// Maximum number of findings shown in full.
 const SHOWN_MAX: usize = 6;
-/// Micro-operations of a transaction that are shown.
+/// Maximum number of micro-operations shown per transaction.
 const MOPS_MAX: usize = 8;
-/// Operations of one finding that are shown.
+/// Maximum number of operations shown per finding.
 const OPERATIONS_MAX: usize = 24;
 
-/// A report that is ready to be shown.
+/// A report and the context needed to render it.
 pub(crate) struct Shown<'a> {
     pub(crate) name: &'a str,
     pub(crate) format: Format,
-    /// What was guessed or passed over in reading.
+    /// Parser notes on guessed or skipped input.
     pub(crate) notes: &'a [String],
     pub(crate) history: &'a History,
     pub(crate) report: &'a TxnReport,
@@ -67,7 +68,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) took: Duration,
 }
 
-/// A micro-operation as people write it; of a long list the end, where the latest elements are.
+/// Formats a micro-operation in the usual notation. A long list is cut to its tail, which has the latest elements.
 fn micro_operation(mop: &Value) -> String {
     let Ok((call, key, value)) = parts(mop) else { return mop.to_string() };
     let called = match call {
@@ -87,7 +88,7 @@ impl Shown<'_> {
         self.report.verdict(self.asked.level())
     }
 
-    /// How many there are of everything.
+    /// Returns the counts of transactions, keys and clients for the header line.
     fn counts(&self) -> String {
         let [ok, failed, unknown] = self.report.outcomes;
         format!(
@@ -113,26 +114,26 @@ impl Shown<'_> {
             let _ = writeln!(
                 text,
                 "  … and {}",
-                if more == 1 { "one more kind".to_string() } else { format!("{more} more kinds") }
+                if more == 1 { "one more anomaly type".to_string() } else { format!("{more} more anomaly types") }
             );
         }
         let allowed = self.report.findings.iter().filter(|finding| !level.forbids(finding.anomaly));
         let allowed: Vec<String> = allowed.map(|finding| finding.anomaly.name()).collect();
         if !allowed.is_empty() {
-            let _ = writeln!(text, "  also seen, which {} allows: {}", level.name(), allowed.join(", "));
+            let _ = writeln!(text, "  also found, but allowed by {}: {}", level.name(), allowed.join(", "));
         }
         if let Some(budget) = self.report.ended {
-            let _ = writeln!(text, "UNKNOWN  the budget of {budget} ended before every dependency was looked at");
+            let _ = writeln!(text, "UNKNOWN  the budget ran out ({budget}) before all dependencies were examined");
         }
         if self.asked == TxnAsked::Strongest {
             self.show_ladder(&mut text);
         }
         if self.report.registers > 0 && self.verdict() == Verdict::Ok {
             text.push_str(
-                "  of registers the order of versions is known in part: ok means that no anomaly was found\n",
+                "  the version order of registers is only partly known: ok means that no anomaly was found\n",
             );
         }
-        text.push_str("  predicates are not judged: no micro-operation has one\n");
+        text.push_str("  predicate anomalies are not checked: no micro-operation has a predicate\n");
         if self.verified > 0 {
             let _ = writeln!(text, "  {} verified", counted(self.verified, "finding"));
         }
@@ -172,10 +173,10 @@ impl Shown<'_> {
         if finding.edges.len() > OPERATIONS_MAX {
             let _ = writeln!(text, "     … and {} more\n     ▼", finding.edges.len() - OPERATIONS_MAX);
         }
-        let _ = writeln!(text, "    T1{}", if finding.is_shortest { "" } else { "  (there may be a shorter one)" });
+        let _ = writeln!(text, "    T1{}", if finding.is_shortest { "" } else { "  (a shorter cycle may exist)" });
     }
 
-    /// A transaction on one line.
+    /// Formats a transaction on one line.
     fn transaction(&self, id: OperationId) -> String {
         let operation = self.history.operation(id);
         let client = self.history.client_name(operation.client);
@@ -192,7 +193,7 @@ impl Shown<'_> {
         format!("{client}  {}  {}{outcome}", name(self.history, id), shown.join(" "))
     }
 
-    /// The verdict in a few words.
+    /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
         let level = self.asked.level().name();
         let strongest = self.report.strongest();
@@ -206,7 +207,7 @@ impl Shown<'_> {
             (_, Verdict::Ok) => level,
             (_, Verdict::Violation) if self.report.ended.is_some() => format!("not {level}"),
             (_, Verdict::Violation) => format!("not {level}; {holds}"),
-            (_, Verdict::Unknown) => format!("nobody knows whether it is {level}"),
+            (_, Verdict::Unknown) => format!("could not decide whether it is {level}"),
         };
         if self.report.answers == 0 && self.verdict() == Verdict::Ok {
             words.push_str("; no answer was observed");

@@ -1,4 +1,4 @@
-//! How to judge transactions, and what was found out.
+//! Options and results of the transaction checker.
 
 use crate::Value;
 use crate::options::{Budget, Stop};
@@ -8,18 +8,18 @@ use super::finding::Finding;
 use super::level::{Level, Order};
 use super::transactions::RegisterOrder;
 
-/// How to judge transactions.
+/// Options for checking transactions.
 #[derive(Clone, Debug)]
 pub struct TxnOptions {
-    /// The strongest order that will be asked about: without real time its edges are not drawn.
+    /// The strongest order that will be queried. Edges of stronger orders are not added.
     pub order: Order,
-    /// What registers hold before the first write; lists are empty.
+    /// The initial value of registers. Lists start empty.
     pub init: Value,
-    /// What is assumed about the versions of each register.
+    /// The assumed version order of each register.
     pub registers: RegisterOrder,
-    /// What may be used.
+    /// The time and memory limits.
     pub budget: Budget,
-    /// Who may end it before.
+    /// A signal that cancels the check.
     pub stop: Stop,
 }
 
@@ -35,29 +35,30 @@ impl Default for TxnOptions {
     }
 }
 
-/// What was found out about a history of transactions.
+/// The result of checking a transactional history.
 #[derive(Clone, Debug)]
 pub struct TxnReport {
-    /// One of each anomaly, those that break the weakest levels first.
+    /// One finding per anomaly, starting with those that violate the weakest levels.
     pub findings: Vec<Finding>,
-    /// Which part of the budget ended before everything was looked at.
+    /// The name of the limit that was exhausted, if the check did not finish.
     pub ended: Option<&'static str>,
-    /// The order up to which levels were judged.
+    /// The strongest order for which levels were checked.
     pub order: Order,
-    /// How many transactions were judged, by outcome: ok, failed, unknown.
+    /// Transaction counts by outcome: ok, failed, unknown.
     pub outcomes: [usize; 3],
-    /// How many keys are lists.
+    /// The number of list keys.
     pub lists: usize,
-    /// How many keys are registers.
+    /// The number of register keys.
     pub registers: usize,
-    /// How many answers were observed.
+    /// The number of reads in committed transactions.
     pub answers: usize,
-    /// How many groups of transactions depend on each other in circles, and how many transactions these have.
+    /// The number of strongly connected components with a cycle, and the total number of transactions in them.
     pub circles: (usize, usize),
 }
 
 impl TxnReport {
-    /// Does the history hold at a level? Unknown where the budget ended, or where its order was not asked for.
+    /// Returns the verdict at a level. Without a violation, it is unknown if the budget ran out or the level's order
+    /// was not checked.
     pub fn verdict(&self, level: Level) -> Verdict {
         if self.findings.iter().any(|finding| level.forbids(finding.anomaly)) {
             Verdict::Violation
@@ -68,14 +69,14 @@ impl TxnReport {
         }
     }
 
-    /// The strongest levels that hold: several where none of them implies the other.
+    /// Returns the strongest levels that hold. There is more than one if they are incomparable.
     pub fn strongest(&self) -> Vec<Level> {
         let holding: Vec<Level> = Level::all().filter(|level| self.verdict(*level) == Verdict::Ok).collect();
         let is_implied = |level: &Level| holding.iter().any(|other| other != level && other.implies(*level));
         holding.iter().copied().filter(|level| !is_implied(level)).collect()
     }
 
-    /// What breaks a level, the worst first.
+    /// Returns the findings that violate a level, most severe first.
     pub fn against(&self, level: Level) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| level.forbids(finding.anomaly))
     }

@@ -1,11 +1,12 @@
-//! What one transaction, or two that collide, show without any order of versions.
+//! Anomalies that need no version order: internal inconsistency and lost update.
 //!
-//! *Internal*: a transaction reads otherwise than its own earlier reads and writes of the key demand. ([`Lists`] finds the
-//! other kind: a read that shows two appends of one transaction in the wrong order.) *Lost update*: two committed
-//! transactions read the same version of a key and both write the key afterwards; whichever version comes first, the
-//! other one is written as if it had never been.
+//! *Internal*: a transaction's read contradicts its own earlier reads and writes of the key. (`Lists` detects the other
+//! form: a read that has two appends of one transaction in the wrong order.)
 //!
-//! Sources: Cerone, Bernardi and Gotsman (CONCUR 2015), axiom INT; Bailis et al. (VLDB 2014), 5.1.1.
+//! *Lost update*: two committed transactions read the same version of a key and then both write the key. Whichever
+//! write comes first, the other ignores it.
+//!
+//! See Cerone, Bernardi and Gotsman (CONCUR 2015), axiom INT, and Bailis et al. (VLDB 2014), section 5.1.1.
 
 use crate::Value;
 use crate::history::value::FastMap;
@@ -16,7 +17,7 @@ use super::level::Shape;
 use super::lists::{BEYOND, Lists};
 use super::transactions::{Call, Holds, NONE, Transactions};
 
-/// Judges each transaction alone, then those that write what they read.
+/// Checks each transaction for internal consistency, then checks for lost updates.
 pub(crate) fn judge(
     read: &Transactions<'_>,
     lists: &Lists,
@@ -38,7 +39,7 @@ pub(crate) fn judge(
     lost_updates(read, lists, troubles, meter)
 }
 
-/// Does a read show the list that the transaction read or left before?
+/// Returns whether a list read agrees with the transaction's earlier reads and appends.
 fn fits_list(read: &Transactions<'_>, at: u32) -> bool {
     let mop = read.mops[at as usize];
     let shown = mop.list();
@@ -58,7 +59,7 @@ fn fits_list(read: &Transactions<'_>, at: u32) -> bool {
     true
 }
 
-/// Does a read show what the transaction read or wrote last?
+/// Returns whether a register read returns the value that the transaction last read or wrote.
 fn fits_register(read: &Transactions<'_>, at: u32) -> bool {
     let mop = read.mops[at as usize];
     let earlier = read.mops[mop.before as usize];
@@ -66,9 +67,11 @@ fn fits_register(read: &Transactions<'_>, at: u32) -> bool {
         || earlier.call == Call::Read && read.is_initial(earlier.value) && read.is_initial(mop.value)
 }
 
-/// The first read of a key in the transaction of its first write there, if the read comes before. A register's read that
-/// shows what somebody else wrote counts before any write: that it comes after a write of its own contradicts that one, and
-/// takes nothing back.
+/// Returns the read that `write` is based on: the transaction's first read of the key, if `write` is its first write of
+/// the key and follows that read.
+///
+/// For a register, a read of another transaction's value also counts if it follows an earlier write of this
+/// transaction. That read is an internal anomaly too, but the lost update still stands.
 fn update_of(read: &Transactions<'_>, write: u32) -> Option<u32> {
     let key = read.mops[write as usize].key as usize;
     let mut at = read.mops[write as usize].before;
@@ -91,7 +94,8 @@ fn lost_updates(
     troubles: &mut Troubles,
     meter: &mut Meter,
 ) -> Result<(), Ended> {
-    // By key, and within it by what was read: a number for trusted lists and for written values, else the value itself.
+    // Group by key and then by the version read. A trusted list is identified by its prefix length, anything else by
+    // its value.
     let mut updates: Vec<(u32, u32, u32)> = Vec::new();
     let mut others: FastMap<(u32, &Value), u32> = FastMap::default();
     for write in &read.writes {
@@ -116,7 +120,7 @@ fn lost_updates(
     for pair in updates.windows(2) {
         let (one, other) = (read.mops[pair[0].2 as usize], read.mops[pair[1].2 as usize]);
         let same = (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1);
-        // Two trusted states may differ by what failed.
+        // Two reads with the same trusted prefix may still differ in aborted elements.
         if same && one.txn != other.txn && one.list() == other.list() {
             troubles.add_value(read, Shape::LostUpdate, &[one.txn, other.txn], pair[0].2, one.value);
         }

@@ -1,8 +1,8 @@
-//! Transactions as the judge sees them: micro-operations in one flat list, keys and written values numbered.
+//! Parses a history into transactions: one flat list of micro-operations, with interned keys and written values.
 //!
-//! Everything here is said by the history itself; nothing is inferred. A key is a list if somebody appends to it and a
-//! register if somebody writes it. Each value is written at most once to a key: without that no read names its write,
-//! so a second write is an error of the input, with its line.
+//! Nothing is inferred here. A key is a list if it is appended to, and a register if it is written. Each value may be
+//! written to a key at most once, or a read could not identify its write. A second write is an input error, reported
+//! with its line.
 
 use crate::Value;
 use crate::format::read::ReadError;
@@ -12,25 +12,25 @@ use crate::history::{ClientId, History, Kind, OperationId, Outcome, Time, micro}
 
 use super::budget::{Ended, Meter};
 
-/// No index.
+/// Sentinel for a missing index.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// What a key holds.
+/// The data type of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holds {
-    /// Nobody writes it, so nobody knows.
+    /// The key is never written, so its type is not known.
     Unknown,
     List,
     Register,
 }
 
-/// What is assumed about the order of a register's versions, besides what is certain.
+/// An additional assumption about the version order of each register.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RegisterOrder {
-    /// Nothing.
+    /// No assumption.
     #[default]
     Free,
-    /// Each key is sequential: versions follow the order of each client.
+    /// Each key is sequentially consistent: versions follow each client's order.
     Sequential,
     /// Each key is linearizable: versions follow real time.
     Linearizable,
@@ -43,20 +43,20 @@ pub(crate) struct Txn {
     pub(crate) client: ClientId,
     pub(crate) outcome: Outcome,
     pub(crate) invoke: Time,
-    /// [`crate::NEVER`] if its outcome is unknown.
+    /// The completion time, or `NEVER` if the outcome is unknown.
     pub(crate) end: Time,
-    /// Its micro-operations.
+    /// Its micro-operations have the indices `first..after`.
     pub(crate) first: u32,
     pub(crate) after: u32,
 }
 
 impl Txn {
-    /// Did it surely take effect, and are its answers to be explained?
+    /// Returns whether the transaction definitely committed, so that its reads must be explained.
     pub(crate) fn is_ok(&self) -> bool {
         self.outcome == Outcome::Ok
     }
 
-    /// Did it surely not take effect?
+    /// Returns whether the transaction definitely aborted.
     pub(crate) fn is_failed(&self) -> bool {
         self.outcome == Outcome::Fail
     }
@@ -68,15 +68,15 @@ pub(crate) struct Mop<'a> {
     pub(crate) call: Call,
     pub(crate) key: u32,
     pub(crate) txn: u32,
-    /// The number of what it writes; [`NONE`] for a read.
+    /// The index of its write, or `NONE` for a read.
     pub(crate) write: u32,
-    /// The micro-operation before it on the same key in the same transaction, or [`NONE`].
+    /// The previous micro-operation on the same key in the same transaction, or `NONE`.
     pub(crate) before: u32,
     pub(crate) value: &'a Value,
 }
 
 impl<'a> Mop<'a> {
-    /// What a read of a list shows.
+    /// Returns the elements of a list read.
     pub(crate) fn list(&self) -> &'a [Value] {
         match self.value {
             Value::List(items) => items,
@@ -89,11 +89,11 @@ impl<'a> Mop<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Write {
     pub(crate) mop: u32,
-    /// Is it the last write of its transaction to its key?
+    /// Whether this is the transaction's last write to the key.
     pub(crate) is_final: bool,
 }
 
-/// All of them.
+/// All transactions of a history, indexed.
 pub(crate) struct Transactions<'a> {
     pub(crate) history: &'a History,
     pub(crate) init: &'a Value,
@@ -105,7 +105,7 @@ pub(crate) struct Transactions<'a> {
     by_value: FastMap<(u32, &'a Value), u32>,
 }
 
-/// The history cannot be judged: it is wrong, or there is too much of it.
+/// The reason a history could not be loaded: it is malformed, or it exceeds the budget.
 #[derive(Debug)]
 pub(crate) enum Unread {
     Malformed(ReadError),
@@ -118,10 +118,10 @@ impl From<Ended> for Unread {
     }
 }
 
-/// What one written value takes in the table, with its mark there.
+/// A hash table entry for one written value, with its control byte. Used only for memory accounting.
 type Slot<'a> = ((u32, &'a Value), u32, u8);
 
-/// What one key takes: its value, what it holds, its last micro-operation, and about two places in a table.
+/// The memory cost of one key: its value, type and last micro-operation, and about two hash table entries.
 type Key = (u64, Holds, u32, [(u64, u32, u8); 2]);
 
 impl<'a> Transactions<'a> {
@@ -138,17 +138,19 @@ impl<'a> Transactions<'a> {
         };
         read.make_room(meter)?;
         let mut numbers: FastMap<&'a Value, u32> = FastMap::default();
-        // The last micro-operation on each key; only those of the current transaction count.
+        // The last micro-operation on each key. Entries from earlier transactions are ignored.
         let mut last: Vec<u32> = Vec::new();
         for (id, operation) in history.operations().iter().enumerate() {
             meter.step()?;
             let line = u64::from(operation.line);
             let wrong = |reason: String| Unread::Malformed(ReadError::at(line, reason));
             if operation.kind != Kind::Txn {
-                return Err(wrong("a call that is no transaction, in a history of transactions".to_string()));
+                return Err(wrong(
+                    "a transactional history contains an operation that is not a transaction".to_string(),
+                ));
             }
             let Value::List(mops) = &operation.value else {
-                return Err(wrong("the value of a transaction is a list of micro-operations".to_string()));
+                return Err(wrong("the value of a transaction must be a list of micro-operations".to_string()));
             };
             let keys = read.keys.len();
             let (first, txn) = (read.mops.len() as u32, read.txns.len() as u32);
@@ -180,7 +182,7 @@ impl<'a> Transactions<'a> {
         Ok(read)
     }
 
-    /// Everything at once, so that nothing has to move while it grows.
+    /// Reserves all capacity up front, to avoid reallocation.
     fn make_room(&mut self, meter: &mut Meter) -> Result<(), Ended> {
         let (mut mops, mut writes) = (0, 0);
         for operation in self.history.operations() {
@@ -195,13 +197,13 @@ impl<'a> Transactions<'a> {
         self.mops.reserve_exact(mops);
         meter.take::<Write>(writes)?;
         self.writes.reserve_exact(writes);
-        // A table is a power of two and at most seven eighths full.
+        // A hash table's capacity is a power of two, and it is at most 7/8 full.
         meter.take::<Slot<'_>>((writes * 8 / 7 + 1).next_power_of_two())?;
         self.by_value.reserve(writes);
         Ok(())
     }
 
-    /// Numbers a write and tells what its key holds.
+    /// Registers a write, records the type of its key, and returns the write's index.
     fn write(&mut self, mop: &Mop<'a>, at: u32) -> Result<u32, String> {
         let key = self.keys[mop.key as usize];
         let holds = if mop.call == Call::Append { Holds::List } else { Holds::Register };
@@ -210,22 +212,29 @@ impl<'a> Transactions<'a> {
             *known = holds;
         }
         if *known != holds {
-            return Err(format!("key {key} is appended to and written: it is either a list or a register"));
+            return Err(format!("key {key} is both appended to and written; it must be either a list or a register"));
         }
         if holds == Holds::Register && mop.value == self.init {
-            return Err(format!("{} is written to key {key}, but that is what keys hold at first", mop.value));
+            return Err(format!(
+                "{} is written to key {key}, but it is also the initial value, so a read could not identify its write",
+                mop.value
+            ));
         }
         let number = self.writes.len() as u32;
         if let Some(other) = self.by_value.insert((mop.key, mop.value), number) {
             let other = self.line_of_mop(self.writes[other as usize].mop);
             let first = if other > 0 { format!(" (first on line {other})") } else { String::new() };
-            let instead = if holds == Holds::Register { "; --model multi-register tries orders instead" } else { "" };
+            let instead = if holds == Holds::Register {
+                "; use --model multi-register to search for a valid order instead"
+            } else {
+                ""
+            };
             return Err(format!(
-                "{} is written to key {key} twice{first}: no read could tell which of the two it shows{instead}",
+                "{} is written to key {key} twice{first}, so a read could not identify its write{instead}",
                 mop.value
             ));
         }
-        // An earlier write of the same transaction to the same key is not its last.
+        // The transaction's previous write to this key is no longer its final one.
         let mut before = mop.before;
         while before != NONE {
             let earlier = self.mops[before as usize];
@@ -239,7 +248,8 @@ impl<'a> Transactions<'a> {
         Ok(number)
     }
 
-    /// Keys that nobody writes hold what the others hold, or what reads show; lists are read as lists.
+    /// Infers the type of never-written keys from their reads or from the other keys, and checks that reads of lists
+    /// return lists.
     fn settle(&mut self) -> Result<(), ReadError> {
         let lists = self.holds.contains(&Holds::List);
         for mop in self.mops.iter().filter(|mop| mop.call == Call::Read && matches!(mop.value, Value::List(_))) {
@@ -259,29 +269,33 @@ impl<'a> Transactions<'a> {
             if !is_list && txn.is_ok() && self.holds[mop.key as usize] == Holds::List {
                 let (key, value) = (self.keys[mop.key as usize], mop.value);
                 let line = u64::from(self.history.operation(txn.id).line);
-                return Err(ReadError::at(line, format!("a read of the list {key} shows {value}, which is no list")));
+                return Err(ReadError::at(
+                    line,
+                    format!("a read of list key {key} returned {value}, which is not a list"),
+                ));
             }
         }
         Ok(())
     }
 
     fn line_of_mop(&self, mop: u32) -> u32 {
-        // The transaction of a write that is being read is not in the list yet: it follows the last one.
+        // A micro-operation that is still being parsed is not in `mops` yet; it belongs to the transaction after the
+        // last one.
         let txn = self.mops.get(mop as usize).map_or(self.txns.len(), |mop| mop.txn as usize);
         self.history.operations().get(txn).map_or(0, |operation| operation.line)
     }
 
-    /// The number of a value written to a key.
+    /// Returns the index of the write of `value` to `key`.
     pub(crate) fn find(&self, key: u32, value: &'a Value) -> Option<u32> {
         self.by_value.get(&(key, value)).copied()
     }
 
-    /// The transaction of a write.
+    /// Returns the transaction that made a write.
     pub(crate) fn writer(&self, write: u32) -> u32 {
         self.mops[self.writes[write as usize].mop as usize].txn
     }
 
-    /// What a write wrote.
+    /// Returns the value of a write.
     pub(crate) fn written(&self, write: u32) -> &'a Value {
         self.mops[self.writes[write as usize].mop as usize].value
     }
@@ -299,13 +313,15 @@ impl<'a> Transactions<'a> {
         &self.mops[txn.first as usize..txn.after as usize]
     }
 
-    /// Is this what a register holds at first?
+    /// Returns whether `value` is the initial value of a register.
     pub(crate) fn is_initial(&self, value: &Value) -> bool {
         value == self.init || self.init.is_absent() && *value == Value::Any
     }
 }
 
-/// The parts of one micro-operation as read: its name, key and value.
+/// Splits a micro-operation into its function, key and value.
 pub(crate) fn parts(mop: &Value) -> Result<(Call, &Value, &Value), String> {
-    micro(mop).ok_or_else(|| format!("{mop} is no micro-operation: [append key value], [w key value] or [r key value]"))
+    micro(mop).ok_or_else(|| {
+        format!("{mop} is not a micro-operation; expected [append key value], [w key value] or [r key value]")
+    })
 }

@@ -1,7 +1,9 @@
-//! The verifier: whether a finding follows from the history, without a look at how it was found.
+//! Independent verifier for transactional findings: checks that each follows from the history, regardless of how it was
+//! found.
 //!
-//! It knows no graph and no order of versions. Each edge must follow from the few operations that it names, read as they
-//! stand in the history; the edges must close; and their kinds must make the anomaly that is claimed. Short on purpose.
+//! It uses no graph and no version order. Each edge must follow from the operations it names, taken directly from the
+//! history. The edges must form a cycle, and their kinds must match the claimed anomaly. The code is deliberately
+//! short.
 
 use crate::Value;
 use crate::history::{History, OperationId, Outcome};
@@ -11,32 +13,32 @@ use super::level::{Anomaly, Order, Shape};
 use super::report::{TxnOptions, TxnReport};
 use super::transactions::{Call, RegisterOrder, parts};
 
-/// Why a finding is refused.
+/// The reason the verifier rejected a finding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FindingRefusal {
-    /// It names an operation that is no transaction of the history.
-    #[error("operation {0} is no transaction of this history")]
+    /// The finding names an operation that is not a transaction of the history.
+    #[error("operation {0} is not a transaction of this history")]
     Foreign(OperationId),
-    /// What is said about an edge does not follow from the operations it names.
+    /// An edge's evidence does not follow from the operations it names.
     #[error("the edge from operation {from} to operation {to} does not follow from the history")]
     Edge {
-        /// Where it begins.
+        /// The source of the edge.
         from: OperationId,
-        /// Where it ends.
+        /// The target of the edge.
         to: OperationId,
     },
-    /// The edges are no cycle, or one comes to a transaction twice.
-    #[error("the edges are no cycle")]
+    /// The edges do not form a cycle, or visit a transaction twice.
+    #[error("the edges do not form a simple cycle")]
     Open,
-    /// The cycle, or what else is shown, is not the anomaly that is claimed.
-    #[error("what is shown is no {0}")]
+    /// The evidence does not show the claimed anomaly.
+    #[error("the evidence does not show {0}")]
     Misnamed(String),
 }
 
-/// Verifies every finding of a report; how many there were.
+/// Verifies every finding of a report, and returns the number of findings.
 ///
 /// # Errors
-/// The first that does not hold.
+/// Returns the reason for the first finding that is rejected.
 pub fn verify(history: &History, report: &TxnReport, options: &TxnOptions) -> Result<usize, FindingRefusal> {
     let raw = Raw { history, options };
     report.findings.iter().try_for_each(|finding| raw.finding(finding))?;
@@ -50,17 +52,17 @@ struct Raw<'a> {
 
 type Mop<'a> = (Call, &'a Value, &'a Value);
 
-/// What a read of a list shows.
+/// Returns the elements of a list read.
 fn list(value: &Value) -> &[Value] {
     if let Value::List(items) = value { items } else { &[] }
 }
 
-/// Is it an empty list, however it is written?
+/// Returns whether the value is an empty list, in any notation.
 fn is_nothing(value: &Value) -> bool {
     matches!(value, Value::Absent | Value::Any) || matches!(value, Value::List(items) if items.is_empty())
 }
 
-/// Does a read show a value, in a list or alone?
+/// Returns whether a read returned `value`, alone or as a list element.
 fn shows(read: &Value, value: &Value) -> bool {
     read == value || list(read).contains(value)
 }
@@ -80,7 +82,7 @@ impl<'a> Raw<'a> {
             Shape::G0 | Shape::G1c | Shape::GSingle | Shape::GNonadjacent | Shape::G2Item => {
                 return self.cycle(finding);
             }
-            // What needs no edge needs no order.
+            // An anomaly without edges cannot depend on an order.
             _ if finding.anomaly.order != Order::Data => None,
             _ => finding.key.as_ref().and_then(|key| self.trouble(finding, key)),
         };
@@ -105,7 +107,7 @@ impl<'a> Raw<'a> {
         self.history.operation(id).outcome == Outcome::Fail
     }
 
-    /// What an ok transaction read of a key.
+    /// Returns the values that a committed transaction read from a key.
     fn reads(&self, id: OperationId, key: &Value) -> Vec<&'a Value> {
         let mops = if self.is_ok(id) { self.on(id, key) } else { Vec::new() };
         mops.into_iter().filter(|(call, _)| *call == Call::Read).map(|(_, value)| value).collect()
@@ -115,7 +117,7 @@ impl<'a> Raw<'a> {
         self.on(id, key).into_iter().any(|(call, of)| call != Call::Read && of == value)
     }
 
-    /// Did one that may have taken effect write it?
+    /// Returns whether a transaction that may have committed wrote `value` to `key`.
     fn installs(&self, id: OperationId, key: &Value, value: &Value) -> bool {
         !self.is_failed(id) && self.writes(id, key, value)
     }
@@ -183,7 +185,8 @@ impl<'a> Raw<'a> {
         })
     }
 
-    /// Did an ok transaction read a value before its first write of the key, which wrote this?
+    /// Returns whether a committed transaction read `value` before its first write of the key, and then wrote
+    /// `written`.
     fn replaces(&self, id: OperationId, key: &Value, value: &Value, written: &Value) -> bool {
         let mops = self.on(id, key);
         let first = mops.iter().position(|(call, _)| *call == Call::Write).unwrap_or(0);
@@ -192,7 +195,8 @@ impl<'a> Raw<'a> {
             && mops[first..].contains(&(Call::Write, written))
     }
 
-    /// The version that a transaction leaves on a key, and the one it finds there.
+    /// Returns the version that a committed transaction leaves on a key. `entry_version` returns the one it starts
+    /// from.
     fn leaves(&self, id: OperationId, key: &Value) -> Option<&'a Value> {
         let mops = self.on(id, key);
         let last = mops.iter().rev().find(|(call, _)| *call == Call::Write).or(mops.first());
@@ -285,7 +289,8 @@ impl<'a> Raw<'a> {
                         *call == Call::Read
                             && (*seen == value || is_nothing(seen) && is_nothing(value) && !is_register(&mops))
                     });
-                    // Of registers a read that shows another's value after a write of its own, and before the next one.
+                    // For registers, also accept a read of another transaction's value between two of this
+                    // transaction's writes.
                     let reads_another = |at: usize| {
                         let [before, read] = [mops[at - 1], mops[at]];
                         let writes_on = mops[at..].iter().any(|(call, _)| *call == Call::Write);
@@ -301,7 +306,7 @@ impl<'a> Raw<'a> {
         })
     }
 
-    /// Is there a read of the value that the reads and writes before it in the transaction rule out?
+    /// Returns whether the transaction has a read of `value` that contradicts its earlier reads and writes.
     fn contradicts_itself(&self, id: OperationId, key: &Value, value: &Value) -> bool {
         let mops = self.on(id, key);
         (1..mops.len()).filter(|at| mops[*at] == (Call::Read, value)).any(|at| {
@@ -318,7 +323,7 @@ impl<'a> Raw<'a> {
         })
     }
 
-    /// Each version was shown before the next, and the last before the first.
+    /// Returns whether each version was observed before the next, and the last before the first.
     fn versions_circle(&self, ids: &[OperationId], key: &Value, versions: &[Value]) -> bool {
         let mut pairs = ids.chunks_exact(2);
         versions.len() > 1
@@ -342,7 +347,7 @@ fn is_register(mops: &[(Call, &Value)]) -> bool {
     mops.iter().any(|(call, _)| *call == Call::Write)
 }
 
-/// The anomaly that the kinds of edges of a cycle make.
+/// Classifies a cycle by the kinds of its edges.
 fn name(edges: &[Edge]) -> Anomaly {
     let has = |wanted: Dependency| edges.iter().any(|edge| edge.dependency == wanted);
     let is_rw = |edge: &Edge| edge.dependency == Dependency::Rw;

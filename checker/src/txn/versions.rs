@@ -1,11 +1,12 @@
-//! Registers whose keys the caller assumes to be linearizable or sequential, each for itself.
+//! Version-order inference for registers that the caller assumes to be linearizable or sequentially consistent per key.
 //!
-//! Then a transaction that touched a key shows its version before every later transaction that touches the key, later by
-//! time or by the order of its client. What comes in is the first thing a transaction read of the key, what goes out the
-//! last it wrote. Times are reduced to the frontier: a version is compared with those that ended last, not with all.
-//! Where versions must each come before the other, that is an anomaly of its own, and nothing more is drawn from the key.
+//! Under that assumption, the version that a transaction leaves on a key precedes the version seen by every later
+//! transaction on the key, in real-time or process order. A transaction's entry version is its first read of the key,
+//! and its exit version is its last write. Real-time order is reduced to a frontier: a version is compared only with
+//! those of the most recently completed transactions. A cycle among versions is an anomaly of its own, and no further
+//! edges are inferred from that key.
 //!
-//! Source: Kingsbury and Alvaro, *Elle* (VLDB 2020), section 5.2; Elle's options of the same names.
+//! See Kingsbury and Alvaro, *Elle* (VLDB 2020), section 5.2, and Elle's options of the same names.
 
 use crate::Value;
 use crate::history::OperationId;
@@ -21,19 +22,20 @@ use super::registers::{Version, version};
 use super::transactions::{Call, Holds, NONE, RegisterOrder, Transactions};
 use super::{cycles::Step, finding::Why};
 
-/// The version that a key begins with.
+/// The id of a key's initial version.
 const INITIAL: u32 = NONE - 1;
 
-/// One transaction on one key.
+/// One transaction's access to one key.
 #[derive(Clone, Copy)]
 struct Touch {
     txn: u32,
     enters: u32,
-    /// [`NONE`] if it never ended.
+    /// The version it leaves on the key, or `NONE` if it never completed.
     leaves: u32,
 }
 
-/// The order of versions that is drawn from the assumption, with who showed it.
+/// The version order inferred from the assumption. Maps (key, earlier version, later version) to the two transactions
+/// that observed them.
 #[derive(Default)]
 pub(crate) struct Versions {
     between: FastMap<(u32, u32, u32), (u32, u32)>,
@@ -121,7 +123,7 @@ impl Versions {
         Ok(())
     }
 
-    /// Which assumed order an edge follows.
+    /// Returns the evidence for an edge that follows from the assumed order.
     pub(crate) fn why(&self, read: &Transactions<'_>, step: &Step) -> Option<Why> {
         for one in read.mops_of(step.from) {
             let before = match (step.label, one.call) {
@@ -147,7 +149,7 @@ impl Versions {
     }
 }
 
-/// What each transaction finds and leaves on a key.
+/// Returns each transaction's entry and exit version on a key.
 fn touching(read: &Transactions<'_>, reads: &[u32], writes: &[u32]) -> Vec<Touch> {
     let mut mops: Vec<u32> = reads.to_vec();
     let kept = writes.iter().filter(|write| !read.txn(read.writer(**write)).is_failed());
@@ -160,7 +162,7 @@ fn touching(read: &Transactions<'_>, reads: &[u32], writes: &[u32]) -> Vec<Touch
         let enters = match (first.call, version_of_read(read, of_txn[0])) {
             (Call::Read, Some(version)) => version,
             (Call::Read, None) => continue,
-            (Call::Append | Call::Write, _) => last_write.expect("the first is a write"),
+            (Call::Append | Call::Write, _) => last_write.expect("the first micro-operation is a write"),
         };
         let leaves = if read.txn(first.txn).is_ok() { last_write.unwrap_or(enters) } else { NONE };
         touches.push(Touch { txn: first.txn, enters, leaves });
@@ -171,7 +173,7 @@ fn touching(read: &Transactions<'_>, reads: &[u32], writes: &[u32]) -> Vec<Touch
 fn version_of_read(read: &Transactions<'_>, mop: u32) -> Option<u32> {
     match version(read, mop) {
         Version::Initial => Some(INITIAL),
-        // What failed or is unfinished has no place in the order.
+        // Aborted and intermediate versions are not part of the order.
         Version::Written(write) => {
             (read.writes[write as usize].is_final && !read.txn(read.writer(write)).is_failed()).then_some(write)
         }
@@ -179,7 +181,7 @@ fn version_of_read(read: &Transactions<'_>, mop: u32) -> Option<u32> {
     }
 }
 
-/// Pairs of versions, and of the transactions that showed them, in the order of each client.
+/// Returns the version pairs implied by process order, each with the two transactions that observed them.
 fn by_client(read: &Transactions<'_>, mut touches: Vec<Touch>) -> Vec<(u32, u32, u32, u32)> {
     touches.sort_by_key(|touch| (read.txn(touch.txn).client, read.txn(touch.txn).invoke, touch.txn));
     let mut pairs = Vec::new();
@@ -196,7 +198,7 @@ fn by_client(read: &Transactions<'_>, mut touches: Vec<Touch>) -> Vec<(u32, u32,
     pairs
 }
 
-/// The same in the order of time.
+/// Like `pairs_by_process`, but for real-time order.
 fn by_time(read: &Transactions<'_>, touches: &[Touch], meter: &mut Meter) -> Result<Vec<(u32, u32, u32, u32)>, Ended> {
     let mut events: Vec<(i64, bool, usize)> = Vec::new();
     for (at, touch) in touches.iter().enumerate() {
@@ -205,14 +207,14 @@ fn by_time(read: &Transactions<'_>, touches: &[Touch], meter: &mut Meter) -> Res
             events.push((read.txn(touch.txn).end, true, at));
         }
     }
-    // Intervals are closed: at one time beginnings come first.
+    // Intervals are closed, so at equal times invocations sort before completions.
     events.sort_unstable();
     let mut frontier: Vec<usize> = Vec::new();
     let mut at_begin: Vec<Vec<usize>> = vec![Vec::new(); touches.len()];
     let mut pairs = Vec::new();
     for (_, is_end, at) in events {
         if is_end {
-            // Whoever was over before this one began is now behind it.
+            // This transaction supersedes those that completed before it began.
             let behind = std::mem::take(&mut at_begin[at]);
             frontier.retain(|other| !behind.contains(other));
             frontier.push(at);
@@ -231,7 +233,7 @@ fn by_time(read: &Transactions<'_>, touches: &[Touch], meter: &mut Meter) -> Res
     Ok(pairs)
 }
 
-/// Walks along every edge.
+/// Accepts every edge.
 struct Every;
 
 impl Walk for Every {
@@ -242,14 +244,14 @@ impl Walk for Every {
     }
 }
 
-/// Versions that must each come before the next, and the last before the first.
+/// Returns a cycle in the version order, if there is one.
 fn circle(all: &FastMap<(u32, u32), (u32, u32)>, meter: &mut Meter) -> Result<Option<Vec<u32>>, Ended> {
     let mut numbers: Vec<u32> = all.keys().flat_map(|(before, after)| [*before, *after]).collect();
     numbers.sort_unstable();
     numbers.dedup();
     let number = |version: u32| numbers.binary_search(&version).expect("every version is listed") as u32;
     let mut pairs: Vec<(u32, u32)> = all.keys().map(|(before, after)| (number(*before), number(*after))).collect();
-    // Every version comes after the initial one.
+    // The initial version precedes every other.
     if let Ok(initial) = numbers.binary_search(&INITIAL) {
         pairs.extend(
             (0..numbers.len() as u32).filter(|other| *other != initial as u32).map(|other| (initial as u32, other)),
@@ -270,12 +272,12 @@ fn circle(all: &FastMap<(u32, u32), (u32, u32)>, meter: &mut Meter) -> Result<Op
         true
     })?;
     let Some(group) = smallest else { return Ok(None) };
-    // Every member has a successor in the group: going on comes around.
+    // Every member has a successor in the component, so following successors must close a cycle.
     let mut path = vec![group[0]];
     loop {
         let last = path[path.len() - 1];
         let next = graph.leaving(last).map(|edge| graph.edge(edge).0).find(|next| group.contains(next));
-        let next = next.expect("a component of several has an edge from each");
+        let next = next.expect("every vertex of a nontrivial component has a successor in it");
         if let Some(at) = path.iter().position(|other| *other == next) {
             return Ok(Some(path[at..].iter().map(|version| numbers[*version as usize]).collect()));
         }
@@ -288,7 +290,7 @@ fn cyclic(read: &Transactions<'_>, key: u32, circle: &[u32], all: &FastMap<(u32,
     let mut operations: Vec<OperationId> = Vec::new();
     for (at, before) in circle.iter().enumerate() {
         let after = circle[(at + 1) % circle.len()];
-        // That the initial version comes first, nobody needs to show.
+        // The initial version always comes first, so that edge needs no evidence.
         if let Some((earlier, later)) = all.get(&(*before, after)) {
             operations.extend([read.id(*earlier), read.id(*later)]);
         }

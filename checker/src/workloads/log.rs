@@ -1,14 +1,14 @@
-//! Logs in the manner of Kafka, as far as the order of the messages of one log decides.
+//! Checker for Kafka-style logs, limited to the order of messages within each log.
 //!
-//! Sends and polls tell which message stands at which offset. Wrong is
-//! - two messages at one offset, or one message at two;
-//! - a message that nobody sent, or only a send that definitely failed;
-//! - a poll whose offsets do not grow, or that passes over a message that is known to stand between two of its own;
-//! - a message whose offset is below that of one whose send had been answered before its own began;
-//! - a message that was acknowledged, that no poll ever showed, although one showed a later message of its log (*lost*).
+//! Sends and polls report which message is at which offset. The violations are:
+//! - two messages at one offset, or one message at two offsets;
+//! - a message that was never sent, or whose only send definitely failed;
+//! - a poll whose offsets do not increase, or that skips a message known to lie between two that it returned;
+//! - a message with a lower offset than one whose send completed before its own send began;
+//! - an acknowledged message that no poll returned, although a poll returned a later message of its log (*lost*).
 //!
-//! Not judged: what a client polls after another poll (consumers are moved between logs), how groups share logs, and
-//! transactions over several logs.
+//! Not checked: continuity between a client's successive polls (consumers can be reassigned), how consumer groups share
+//! logs, and transactions across logs.
 
 use std::collections::HashMap;
 
@@ -20,13 +20,13 @@ use crate::linearizable::direct::Broken;
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
-/// What is known of a message.
+/// The known facts about a message.
 struct Message<'a> {
     told: Told<'a>,
-    /// Who told of it first.
+    /// The first operation that reported the message, or its offset once that is known.
     by: OperationId,
     sent_by: Option<OperationId>,
-    /// Sent more than once, it may stand at more than one offset.
+    /// Whether it was sent more than once, in which case it may have more than one offset.
     is_repeated: bool,
     polled_by: Option<OperationId>,
 }
@@ -38,22 +38,23 @@ struct Logs<'a> {
     failed: HashMap<(Log<'a>, &'a Value), OperationId>,
 }
 
-/// Judges one key.
+/// Checks one key.
 pub(super) fn judge(key: &Key<'_>) -> Named {
     let mut logs = Logs::default();
     let mut named = Named::default();
     match logs.check(key) {
         Err(Trouble::Broken(broken)) => named.broken = Some(*broken),
-        Err(Trouble::Unreadable) => named.unknown = Some("a send or poll whose value is no list of messages"),
+        Err(Trouble::Unreadable) => named.unknown = Some("the value of a send or poll is not a list of messages"),
         Ok(()) => {
             let count = |is: fn(&Message<'_>) -> bool| logs.messages.values().filter(|message| is(message)).count();
             let (polled, repeated) = (count(|one| one.polled_by.is_some()), count(|one| one.is_repeated));
             let messages = counted(logs.messages.len(), "message");
-            named.told.push(format!("{messages}, {polled} of them polled, {repeated} sent more than once"));
+            named.told.push(format!("{messages}, {polled} polled, {repeated} sent more than once"));
         }
     }
     named.told.push(
-        "not judged: polls of one client after another, consumer groups, transactions, the order of messages sent more than once"
+        "not checked: a client's successive polls, consumer groups, transactions, and the order of messages sent \
+         more than once"
             .to_string(),
     );
     named
@@ -122,7 +123,7 @@ impl<'a> Logs<'a> {
         self.place(key, one, id)
     }
 
-    /// A message stands at an offset: the only one there, and at no other.
+    /// Records a message's offset. Checks that the offset has no other message and the message no other offset.
     fn place(&mut self, key: &Key<'a>, one: Told<'a>, id: OperationId) -> Result<(), Trouble> {
         let Some(offset) = one.offset else { return Ok(()) };
         let (message, by) = *self.at.entry((one.log, offset)).or_insert((one.message, id));
@@ -131,11 +132,12 @@ impl<'a> Logs<'a> {
             let what = format!("offset {offset} holds both {message} and {}", one.message);
             return broken(key, Anomaly::OffsetTwice, distinct(&[by, id]), about, &what);
         }
-        let known = self.messages.get_mut(&(one.log, one.message)).expect("who places a message knows it");
+        let known =
+            self.messages.get_mut(&(one.log, one.message)).expect("the message was registered before its offset");
         match known.told.offset {
             None => (known.told.offset, known.by) = (Some(offset), id),
             Some(other) if other != offset && !known.is_repeated => {
-                let what = format!("{} stands at the offsets {other} and {offset}", one.message);
+                let what = format!("{} appears at both offset {other} and offset {offset}", one.message);
                 return broken(key, Anomaly::Duplicate, distinct(&[known.by, id]), vec![one.message.clone()], &what);
             }
             Some(_) => {}
@@ -156,7 +158,7 @@ impl<'a> Logs<'a> {
         self.place(key, one, id)
     }
 
-    /// The messages of one poll stand in the order of their offsets, and none between them is passed over.
+    /// Checks that a poll returns messages in increasing offset order and skips none in between.
     fn check_poll(&self, key: &Key<'a>, id: OperationId, all: &[Told<'a>]) -> Result<(), Trouble> {
         let mut before: HashMap<Log<'_>, Told<'_>> = HashMap::new();
         for one in all {
@@ -171,20 +173,20 @@ impl<'a> Logs<'a> {
             let between =
                 (from + 1..offset.min(from + LOOKED_MAX)).find_map(|at| Some((at, self.at.get(&(one.log, at))?)));
             if let Some((at, (message, by))) = between {
-                let what = format!("{message} at offset {at} is passed over between the offsets {from} and {offset}");
+                let what = format!("the poll skips {message} at offset {at}, between offsets {from} and {offset}");
                 return broken(key, Anomaly::Missing, vec![id, *by], vec![(*message).clone()], &what);
             }
         }
         Ok(())
     }
 
-    /// Of two sends, one after the other, the later has the greater offset, whoever told it.
+    /// Checks that of two non-overlapping sends the later has the higher offset, whichever operation reported it.
     fn check_sends(&self, key: &Key<'a>) -> Result<(), Trouble> {
         let sent = self.messages.values().filter(|message| !message.is_repeated);
         let mut sent: Vec<(Log<'_>, i128, OperationId, OperationId)> = sent
             .filter_map(|message| Some((message.told.log, message.told.offset?, message.sent_by?, message.by)))
             .collect();
-        // From the greatest offset down: none below may have begun after one above was over.
+        // Scan from the highest offset down: no send may have begun after a send with a higher offset completed.
         sent.sort_unstable_by(|one, other| other.cmp(one));
         let mut first_end: Option<(Log<'_>, Time, i128, [OperationId; 2])> = None;
         for (log, offset, id, by) in sent {
@@ -192,7 +194,10 @@ impl<'a> Logs<'a> {
                 && of == log
                 && end < key.start(id)
             {
-                let what = format!("the first was sent before the second and has offset {above}, the second {offset}");
+                let what = format!(
+                    "the first send completed before the second began, but has offset {above} while the second has \
+                     offset {offset}"
+                );
                 return broken(key, Anomaly::OutOfOrder, distinct(&[other, id, other_by, by]), Vec::new(), &what);
             }
             let end = key.end(id);
@@ -203,7 +208,7 @@ impl<'a> Logs<'a> {
         Ok(())
     }
 
-    /// An acknowledged message that no poll showed, below one that a poll did show.
+    /// Checks for an acknowledged message that no poll returned, at a lower offset than one that a poll did return.
     fn check_lost(&self, key: &Key<'a>) -> Result<(), Trouble> {
         let mut last: HashMap<Log<'_>, (i128, OperationId)> = HashMap::new();
         for message in self.messages.values() {
@@ -221,7 +226,7 @@ impl<'a> Logs<'a> {
         match lost.min_by_key(|(id, offset, ..)| (*id, *offset)) {
             Some((id, offset, message, (above, by))) => {
                 let what =
-                    format!("no poll ever showed {message} at offset {offset}, though one showed offset {above}");
+                    format!("no poll returned {message} at offset {offset}, although a poll returned offset {above}");
                 broken(key, Anomaly::Lost, distinct(&[id, by]), vec![message.clone()], &what)
             }
             None => Ok(()),
@@ -229,7 +234,7 @@ impl<'a> Logs<'a> {
     }
 }
 
-/// Each once, in this order.
+/// Removes duplicates, preserving order.
 fn distinct(ids: &[OperationId]) -> Vec<OperationId> {
     let is_first = |(at, id): &(usize, &OperationId)| !ids[..*at].contains(id);
     ids.iter().enumerate().filter(is_first).map(|(_, id)| *id).collect()

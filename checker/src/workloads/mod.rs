@@ -1,15 +1,15 @@
-//! Verdicts that people know by name: each asks one question of a whole history, and an order of the calls is not part of
-//! it.
+//! Workload checkers modeled on Jepsen's. Each tests one property of a whole history, without searching for an order of
+//! the operations.
 //!
 //! | name | holds if |
 //! |---|---|
-//! | `set-full`, `broadcast` | no element that was surely there is missing from the last reads, none is twice in one read |
-//! | `unique-ids` | no id was given out twice |
-//! | `kafka` | no offset holds two messages, no message two offsets, none is passed over or lost |
+//! | `set-full`, `broadcast` | no element known to be present is missing from the final reads, and no read has an element twice |
+//! | `unique-ids` | no id was generated twice |
+//! | `kafka` | no offset has two messages, no message has two offsets, and none is skipped or lost |
 //!
-//! What no call can have produced is wrong under each of them. What a verdict does not judge it says.
+//! Every checker also rejects values that no operation could have produced, and reports what it does not check.
 //!
-//! Source: Jepsen's checkers of the same names (set-full, unique-ids, tests.kafka), read for what they promise.
+//! The properties follow Jepsen's checkers of the same names (set-full, unique-ids, tests.kafka).
 
 mod log;
 mod set_full;
@@ -22,18 +22,19 @@ use crate::linearizable::direct::Broken;
 use crate::model::ModelKind;
 use crate::model::rules::{Rules, interval};
 
-/// What a named verdict found out.
+/// The result of a workload checker.
 #[derive(Debug, Default)]
 pub(crate) struct Named {
-    /// What is wrong.
+    /// The violation, if one was found.
     pub(crate) broken: Option<Broken>,
-    /// Why nobody knows.
+    /// The reason the result is unknown, if it is.
     pub(crate) unknown: Option<&'static str>,
-    /// What a reader should know beside the verdict: counts, and what was not judged.
+    /// Notes shown with the verdict: counts, and what was not checked.
     pub(crate) told: Vec<String>,
 }
 
-/// Judges one key, if the model is a named verdict. `strict`: linearizability was asked for by name.
+/// Checks one key, or returns `None` if `model` has no workload checker. `strict` means that linearizability was
+/// explicitly requested.
 pub(crate) fn judge(
     history: &History,
     ids: &[OperationId],
@@ -60,7 +61,7 @@ pub(crate) fn judge(
     })
 }
 
-/// One key, as the verdicts see it.
+/// The operations of one key, with their history and rules.
 struct Key<'a> {
     history: &'a History,
     ids: &'a [OperationId],

@@ -1,13 +1,14 @@
-//! A set by what its reads show in the end (`set-full`): is every element that was surely there found and kept?
+//! The `set-full` checker: tests that every element known to be in a set appears in reads and is never lost.
 //!
-//! An element is *known* once its add was acknowledged or a read that showed it was over. Of the reads, in the order in
-//! which they began, the last that shows it and the last that lacks it tell what became of it:
-//! - *stable*: the last that shows it comes last. *Stale*, if one that lacks it began after it was known.
-//! - *lost*: the last that lacks it comes last, and began after it was known.
+//! An element is *known* once its add is acknowledged or a read that contains it completes. With reads ordered by
+//! invocation, the last read that contains it and the last that omits it determine its status:
+//! - *stable*: the last read that contains it is the later one. It is also *stale* if a read that omits it began after
+//!   it was known.
+//! - *lost*: the last read that omits it is the later one, and began after it was known.
 //! - *never read*: no read began after it was known.
 //!
-//! Lost elements, and elements twice in one read, are wrong; stale ones only where linearizability was asked for. Where
-//! nothing is stable nothing was shown to work, and the answer is unknown.
+//! Lost elements and duplicates within a read are violations. Stale elements are violations only if linearizability was
+//! requested. If no element is stable, the history demonstrates nothing and the verdict is unknown.
 
 use super::{Key, Named};
 use crate::format::print::counted;
@@ -19,12 +20,12 @@ use crate::{Value, explain};
 
 struct Element<'a> {
     value: &'a Value,
-    /// An add that took effect, or may have; none where it was there at first.
+    /// An add that took effect or may have. `None` for an element of the initial set.
     add: Option<OperationId>,
     known: Time,
-    /// The last read that shows it, by rank.
+    /// The rank, in invocation order, of the last read that contains the element.
     present: Option<usize>,
-    /// The last read that lacks it: all after this one show it.
+    /// The rank of the last read that omits the element. All later reads contain it.
     absent: Option<usize>,
 }
 
@@ -33,7 +34,7 @@ struct Reads<'a> {
     elements: Vec<Element<'a>>,
 }
 
-/// Judges one key.
+/// Checks one key.
 pub(super) fn judge(key: &Key<'_>, strict: bool) -> Named {
     match Reads::of(key) {
         Ok(reads) => reads.verdict(key, strict),
@@ -73,7 +74,7 @@ impl<'a> Reads<'a> {
         for element in &mut elements {
             element.absent = ids.len().checked_sub(1);
         }
-        // The last read first: as long as all show an element, the last that lacks it is an earlier one.
+        // Scan the reads backward: while each contains an element, the last one that omits it must be earlier.
         let mut seen_in = vec![usize::MAX; elements.len()];
         for (rank, id) in ids.iter().enumerate().rev() {
             let operation = key.history.operation(*id);
@@ -104,7 +105,8 @@ impl<'a> Reads<'a> {
         let sure = self.elements.iter().filter(|element| element.known != NEVER).count();
         let mut named = Named::default();
         named.told.push(format!(
-            "{}: {stable} stable, {} lost, {} never read; {} missing from a read that began after it was known",
+            "{}: {stable} stable, {} lost, {} never read; {} stale (missing from a read that began after it was \
+             known)",
             counted(sure, "known element"),
             lost.len(),
             sure - stable - lost.len(),
@@ -112,12 +114,12 @@ impl<'a> Reads<'a> {
         ));
         if let Some(longest) = stale.iter().max_by_key(|element| self.stale_for(key, element)) {
             let time = key.history.clock().show(self.stale_for(key, longest));
-            named.told.push(format!("the longest after {time}: {}", longest.value));
+            named.told.push(format!("longest stale time: {time}, for element {}", longest.value));
         }
         let (wrong, anomaly) = if lost.is_empty() { (&stale, Anomaly::Stale) } else { (&lost, Anomaly::Lost) };
         let first = wrong.iter().min_by_key(|element| element.known).filter(|_| !lost.is_empty() || strict);
         named.broken = first.map(|element| self.missing(key, element, anomaly, wrong.len()));
-        named.unknown = (stable == 0 && named.broken.is_none()).then_some("no element is known to stay");
+        named.unknown = (stable == 0 && named.broken.is_none()).then_some("no element is known to be stable");
         named
     }
 
@@ -125,11 +127,12 @@ impl<'a> Reads<'a> {
         element.absent.map_or(0, |rank| key.start(self.ids[rank]) - element.known)
     }
 
-    /// The read that lacks an element, its add, and the read that showed it, if any.
+    /// Builds the violation for a lost or stale element, from the read that omits it, its add, and any read that
+    /// contained it.
     fn missing(&self, key: &Key<'_>, element: &Element<'_>, anomaly: Anomaly, count: usize) -> Broken {
-        let lacking = self.ids[element.absent.expect("a read lacks it")];
+        let lacking = self.ids[element.absent.expect("a lost or stale element has a read that omits it")];
         let showing = element.present.map(|rank| self.ids[rank]);
-        // An acknowledged add says best since when it was known.
+        // An acknowledged add is the best evidence of when the element became known.
         let is_sure = |id: &OperationId| key.history.operation(*id).outcome == Outcome::Ok;
         let showing = showing.filter(|_| anomaly == Anomaly::Stale || !element.add.as_ref().is_some_and(is_sure));
         let known_by = self.first_to_show(key, element).filter(|_| !element.add.as_ref().is_some_and(is_sure));

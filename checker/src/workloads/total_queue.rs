@@ -1,7 +1,8 @@
-//! A queue judged by its end: everything that went in comes out, in any order.
+//! The `total-queue` check: every enqueued element must eventually be dequeued, in any order.
 //!
-//! Lost is what was acknowledged before the last drain began and never came out, more of it than calls of unknown outcome
-//! can have taken. What came out and never went in is a violation too; what came out twice is none.
+//! Elements are lost if their enqueues were acknowledged before the last drain began, they were never dequeued, and
+//! there are more of them than dequeues with an unknown outcome could have taken. Dequeuing an element that was never
+//! enqueued is also a violation; dequeuing one twice is not.
 
 use crate::Value;
 use crate::explain::describe;
@@ -10,18 +11,18 @@ use crate::history::{History, Kind, OperationId, Outcome, Time};
 use crate::model::rules::Rules;
 use crate::report::{Anomaly, Conflict};
 
-/// What became of one queue.
+/// The outcome of checking one queue.
 #[derive(Debug)]
 pub(crate) enum Total {
-    /// All came out.
+    /// Every element is accounted for.
     Whole,
-    /// Something was lost, or came out that never went in.
+    /// An element was lost, or was dequeued without having been enqueued. Holds the conflict and its explanation.
     Broken(Conflict, String),
-    /// Nobody knows.
+    /// No verdict, for the given reason.
     Unknown(&'static str),
 }
 
-/// Judges one key.
+/// Checks one key.
 pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules) -> Total {
     if let Some((conflict, words)) = unexpected(history, ids, rules) {
         return Total::Broken(conflict, words);
@@ -47,7 +48,8 @@ pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules) -> To
             _ => {}
         }
     }
-    // Before a drain began that took all, or at any time where there was none.
+    // Only enqueues acknowledged before the last drain began must be accounted for, or all of them if there was no
+    // drain.
     let before = drained.unwrap_or(Time::MAX);
     let at_first = rules.init.items().unwrap_or_default().iter().map(|item| (None, item));
     let puts = ok().filter(|(_, operation)| operation.kind == Kind::Enqueue && operation.ret < before);
@@ -60,22 +62,23 @@ pub(crate) fn judge(history: &History, ids: &[OperationId], rules: &Rules) -> To
     }
     let Some((id, item)) = left.first() else { return Total::Whole };
     if drained.is_none() {
-        return Total::Unknown("no drain tells what was left inside");
+        return Total::Unknown("there is no drain, so the remaining elements are unknown");
     }
     if unknown(Kind::Drain) > 0 {
-        return Total::Unknown("a drain has no end, so nobody knows what it took");
+        return Total::Unknown("a drain has an unknown outcome, so the elements it removed are unknown");
     }
     if left.len() <= unknown(Kind::Dequeue) {
         return Total::Whole;
     }
-    let how = id.map_or("it was there at first".to_string(), |id| describe(history, id));
+    let how = id.map_or("it was in the initial value".to_string(), |id| describe(history, id));
     let more = if left.len() > 1 { format!(" (and {} more)", left.len() - 1) } else { String::new() };
     let operations = id.iter().copied().collect();
-    let words = format!("{item} went in and never came out{more}: {how}");
+    let words = format!("{item} was enqueued but never dequeued{more}: {how}");
     Total::Broken(Conflict { anomaly: Anomaly::Lost, operations }, words)
 }
 
-/// An answer with an element that no call can have put there.
+/// Finds a result that contains an element which no operation can have enqueued. Returns the conflict and its
+/// explanation.
 pub(crate) fn unexpected(history: &History, ids: &[OperationId], rules: &Rules) -> Option<(Conflict, String)> {
     let mut there: FastSet<&Value> = rules.init.items().unwrap_or_default().iter().collect();
     let operations = || ids.iter().map(|id| (*id, history.operation(*id)));
@@ -91,8 +94,8 @@ pub(crate) fn unexpected(history: &History, ids: &[OperationId], rules: &Rules) 
         let Some(item) = shown.iter().find(|item| !there.contains(item)) else { continue };
         let failed = puts().find(|(_, put)| put.value == *item).map(|(id, _)| id);
         let why = match failed {
-            Some(failed) => format!("the only call that put {item} there failed ({})", describe(history, failed)),
-            None => format!("nobody ever put {item} there"),
+            Some(failed) => format!("the only enqueue of {item} failed ({})", describe(history, failed)),
+            None => format!("{item} was never enqueued"),
         };
         let anomaly = if failed.is_some() { Anomaly::AbortedRead } else { Anomaly::NeverWritten };
         let operations = [Some(id), failed].into_iter().flatten().collect();

@@ -1,4 +1,4 @@
-//! Unique ids: none was given out twice.
+//! The `unique-ids` checker: tests that no id was generated twice.
 
 use super::{Key, Named};
 use crate::explain;
@@ -8,7 +8,7 @@ use crate::history::{Kind, Outcome};
 use crate::linearizable::direct::Broken;
 use crate::report::Anomaly;
 
-/// Judges one key.
+/// Checks one key.
 pub(super) fn judge(key: &Key<'_>) -> Named {
     let mut given = FastMap::default();
     let mut named = Named::default();
@@ -24,6 +24,6 @@ pub(super) fn judge(key: &Key<'_>) -> Named {
             return named;
         }
     }
-    named.told.push(format!("{} given out, each once", counted(given.len(), "id")));
+    named.told.push(format!("{} generated, all unique", counted(given.len(), "id")));
     named
 }

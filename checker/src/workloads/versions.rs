@@ -1,8 +1,8 @@
-//! Versions that must grow: where a store promises it, an answer after another never carries an older version.
+//! Monotonic version check, for stores that guarantee that a later response never carries an older version.
 //!
-//! Of two calls on one key, the first over before the second began: the second carries the version of the first or a
-//! greater one, and a greater one if it wrote. Reads at an eventual level may be old by design. Versions that are no
-//! numbers have no order, and are not judged.
+//! If one operation on a key completes before another begins, the second must carry the same or a greater version, and
+//! a strictly greater one if it is a write. Reads at an eventual level may be stale by design and are skipped. So are
+//! non-numeric versions, which have no order.
 
 use crate::explain;
 use crate::history::{History, Kind, OperationId, Outcome, Time};
@@ -10,7 +10,7 @@ use crate::linearizable::direct::Broken;
 use crate::model::rules::interval;
 use crate::report::Anomaly;
 
-/// Two calls of one key whose versions go back.
+/// Returns a violation if the version decreases between two operations on one key.
 pub(crate) fn judge(history: &History, ids: &[OperationId]) -> Option<Broken> {
     let versioned = |id: &OperationId| {
         let operation = history.operation(*id);

@@ -1,6 +1,6 @@
-//! The causal levels by their plain definition: all closures made, every order of what came causally before each answer
-//! tried (causal), every order of all writes that causality allows (causal convergence), and the letter of each session
-//! guarantee.
+//! Brute-force oracle for the causal levels. It computes the full transitive closure, and then tries every order of
+//! each read's causal past (causal), or every causally valid order of all writes (causal convergence). The session
+//! guarantees are checked literally.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use quorate_checker::{Kind, Operation, Outcome, Value};
 
 use super::cells::{Plain, apply, initial, is_session, items, text};
 
-/// What each answer reads from, one way; `None` where nobody can have written it, and `Err` where there are several ways.
+/// For each call, the indices of the calls it read from.
 type ReadsFrom = Vec<Vec<usize>>;
 
 pub(crate) enum Origin {
     Nobody,
     Several,
-    /// For each call the calls it reads from, the write of the whole first where there is one.
+    /// The reads-from relation. If a read observed a full overwrite, that write is listed first.
     One(ReadsFrom),
 }
 
-/// Every way to make a text.
+/// Returns every way to build a text from writes and appends.
 fn ways(calls: &[Operation], key: u32, wanted: &Option<String>, by: usize) -> Vec<Vec<usize>> {
     let mut found = Vec::new();
     let of_key = |at: &usize| calls[*at].key.0 == key && *at != by;
@@ -33,20 +33,22 @@ fn ways(calls: &[Operation], key: u32, wanted: &Option<String>, by: usize) -> Ve
             found.push(path.clone());
         }
         for at in (0..calls.len()).filter(of_key).filter(|at| calls[*at].kind == Kind::Append && !path.contains(at)) {
-            let longer = held.clone().unwrap_or_default() + &text(&calls[at].value).expect("a text");
+            let longer =
+                held.clone().unwrap_or_default() + &text(&calls[at].value).expect("an append has a text value");
             stack.push((Some(longer), [path.as_slice(), &[at]].concat()));
         }
     }
     found
 }
 
-/// The swaps of unknown outcome that somebody can only have seen if they happened, and so saw what they expected.
+/// Returns the unknown-outcome swaps whose write was observed. They took effect, so they also observed their expected
+/// value.
 fn seen_swaps(calls: &[Operation], from: &ReadsFrom) -> Vec<usize> {
     let is_open = |at: &usize| calls[*at].kind == Kind::Cas && calls[*at].outcome == Outcome::Unknown;
     (0..calls.len()).filter(is_open).filter(|at| from.iter().any(|read| read.contains(at))).collect()
 }
 
-/// Where one answer came from: every way there is.
+/// Returns every set of writes that could explain one read.
 fn ways_of(objects: &[Object], calls: &[Operation], at: usize) -> Vec<Vec<usize>> {
     let call = &calls[at];
     let shown = if call.kind == Kind::Cas { call.expected() } else { &call.value };
@@ -70,7 +72,7 @@ fn ways_of(objects: &[Object], calls: &[Operation], at: usize) -> Vec<Vec<usize>
     }
 }
 
-/// The calls without the swaps of unknown outcome that cannot have happened.
+/// Removes the unknown-outcome swaps that cannot have taken effect.
 pub(crate) fn possible(objects: &[Object], mut calls: Vec<Operation>) -> Vec<Operation> {
     loop {
         let is_open = |call: &Operation| call.kind == Kind::Cas && call.outcome == Outcome::Unknown;
@@ -82,7 +84,7 @@ pub(crate) fn possible(objects: &[Object], mut calls: Vec<Operation>) -> Vec<Ope
     }
 }
 
-/// Where the answers of registers, texts and grow-only sets came from.
+/// Infers the reads-from relation for registers, texts and grow-only sets.
 pub(crate) fn origin(objects: &[Object], calls: &[Operation]) -> Origin {
     let mut from: ReadsFrom = vec![Vec::new(); calls.len()];
     let mut several = false;
@@ -107,7 +109,7 @@ pub(crate) fn origin(objects: &[Object], calls: &[Operation]) -> Origin {
     }
 }
 
-/// Does some call read from what reads from it?
+/// Returns whether the reads-from relation has a cycle.
 fn stands_on_itself(from: &ReadsFrom) -> bool {
     (0..from.len()).any(|start| {
         let (mut seen, mut stack) = (BTreeSet::new(), from[start].clone());
@@ -120,7 +122,7 @@ fn stands_on_itself(from: &ReadsFrom) -> bool {
     })
 }
 
-/// Can the values that were seen of registers have been written one after the other?
+/// Returns whether every observed register value can be produced by some sequence of writes and swaps.
 fn is_producible(objects: &[Object], calls: &[Operation]) -> bool {
     (0..objects.len() as u32).filter(|key| objects[*key as usize] == Object::Register).all(|key| {
         let of_key = || calls.iter().filter(|call| call.key.0 == key);
@@ -138,7 +140,8 @@ fn is_producible(objects: &[Object], calls: &[Operation]) -> bool {
     })
 }
 
-/// Session order and reads-from, closed; an operation of unknown outcome ends no session.
+/// Returns the transitive closure of session order and reads-from. An unknown-outcome operation does not precede its
+/// client's later ones.
 fn causal_order(calls: &[Operation], from: &ReadsFrom) -> Vec<Vec<bool>> {
     let count = calls.len();
     let is_edge =
@@ -154,7 +157,7 @@ fn causal_order(calls: &[Operation], from: &ReadsFrom) -> Vec<Vec<bool>> {
     before
 }
 
-/// Calls `found` with every order of these that respects `before`; ends at the first that it accepts.
+/// Calls `found` with every order of `remaining` that respects `before`, until it returns true.
 fn any_extension(
     left: &[usize],
     before: &[Vec<bool>],
@@ -176,7 +179,7 @@ fn any_extension(
     })
 }
 
-/// What a key holds after the writes of an order, whatever they were answered.
+/// Returns a key's state after applying the writes in `order`, regardless of their outcomes.
 fn after(object: Object, calls: &[Operation], order: &[usize]) -> Plain {
     order.iter().fold(initial(object), |held, at| {
         let call = &calls[*at];
@@ -188,14 +191,14 @@ fn after(object: Object, calls: &[Operation], order: &[usize]) -> Plain {
     })
 }
 
-/// Does an answer say that this was there?
+/// Returns whether a call's result matches `state`.
 fn agrees(call: &Operation, held: &Plain) -> bool {
     let shown = if call.kind == Kind::Cas { call.expected() } else { &call.value };
     match held {
         Plain::Value(value) => value == shown,
         Plain::Text(held) => text(shown) == *held,
         Plain::Set(held) => items(shown).into_iter().collect::<BTreeSet<_>>() == *held,
-        _ => unreachable!("these objects have no causal levels"),
+        _ => unreachable!("causal levels are not defined for this data type"),
     }
 }
 
@@ -207,12 +210,12 @@ fn is_write(call: &Operation) -> bool {
     call.kind != Kind::Read
 }
 
-/// The writes that somebody must have seen, or that were acknowledged: the rest may never have happened.
+/// Marks the calls that were acknowledged or observed. The rest may never have taken effect.
 fn happened(calls: &[Operation], from: &ReadsFrom) -> Vec<bool> {
     (0..calls.len()).map(|at| calls[at].outcome == Outcome::Ok || from.iter().any(|read| read.contains(&at))).collect()
 }
 
-/// What stands in the way of all causal levels and is asked once.
+/// The causal order of a history, computed once for all causal levels.
 pub(crate) struct Causality<'a> {
     objects: &'a [Object],
     calls: &'a [Operation],
@@ -231,19 +234,19 @@ impl<'a> Causality<'a> {
         (0..self.calls.len()).any(|at| self.before[at][at])
     }
 
-    /// The writes of the key of an answer that came causally before it.
+    /// Returns the writes of a read's key that causally precede it.
     fn past(&self, answer: usize) -> Vec<usize> {
         let of_key = |at: &usize| self.calls[*at].key == self.calls[answer].key && is_write(&self.calls[*at]);
         (0..self.calls.len()).filter(of_key).filter(|at| *at != answer && self.before[*at][answer]).collect()
     }
 
-    /// What saw something: also a swap of unknown outcome that somebody saw.
+    /// Returns the calls that observed a value, including unknown-outcome swaps whose write was observed.
     fn answers(&self) -> impl Iterator<Item = usize> {
         let swapped = seen_swaps(self.calls, self.from);
         (0..self.calls.len()).filter(move |at| is_answer(&self.calls[*at]) || swapped.contains(at))
     }
 
-    /// Some order of its causal past explains each answer.
+    /// Returns whether every read is explained by some order of its causal past.
     pub(crate) fn is_causal(&self) -> bool {
         !self.is_cyclic()
             && self.answers().all(|answer| {
@@ -254,7 +257,7 @@ impl<'a> Causality<'a> {
             })
     }
 
-    /// One order of all writes explains each answer, each by its own causal past.
+    /// Returns whether a single order of all writes explains every read, restricted to that read's causal past.
     pub(crate) fn is_convergent(&self) -> bool {
         let writes: Vec<usize> =
             (0..self.calls.len()).filter(|at| is_write(&self.calls[*at]) && self.happened[*at]).collect();
@@ -269,7 +272,7 @@ impl<'a> Causality<'a> {
             })
     }
 
-    /// An answer must show this write, or what may have replaced it.
+    /// Returns whether a read reflects the write `required`, or a write that may have replaced it.
     fn shows(&self, answer: usize, due: usize) -> bool {
         let reads = &self.from[answer];
         let from_the_beginning = match self.objects[self.calls[answer].key.0 as usize] {
@@ -279,7 +282,7 @@ impl<'a> Causality<'a> {
         reads.contains(&due) || !from_the_beginning && !reads.iter().any(|read| self.before[*read][due])
     }
 
-    /// Every answer shows every write that `due(write, answer)` says.
+    /// Returns whether every read reflects every write for which `required(write, reader)` holds.
     fn all_show(&self, due: impl Fn(usize, usize) -> bool) -> bool {
         let same_key = |a: usize, b: usize| self.calls[a].key == self.calls[b].key;
         !self.is_cyclic()
@@ -294,7 +297,8 @@ impl<'a> Causality<'a> {
         is_session(self.calls, a, b) && self.calls[a].outcome == Outcome::Ok && self.calls[b].outcome == Outcome::Ok
     }
 
-    /// The writes that the client of an answer had read by then; what several writes make also by the answer itself.
+    /// Returns the writes that the reader's client had observed before it. For texts and sets, includes those that the
+    /// read itself observed.
     fn had_read(&self, answer: usize) -> BTreeSet<usize> {
         let several = self.objects[self.calls[answer].key.0 as usize] != Object::Register;
         let earlier = (0..self.calls.len()).filter(|at| self.session(*at, answer) || several && *at == answer);
@@ -316,7 +320,7 @@ impl<'a> Causality<'a> {
                     (0..self.calls.len()).any(|read| self.session(read, *later) && self.from[read].contains(&write))
                 })
             }),
-            _ => unreachable!("no session guarantee"),
+            _ => unreachable!("not a session guarantee"),
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Every object by its plain definition, and the levels that ask for one order of all calls: every order is tried, and
-//! nothing is shared with the library.
+//! Reference models of every data type, and brute-force oracles for the total-order levels. They try every order and
+//! share no code with the library.
 
 use std::collections::BTreeSet;
 
 use quorate_checker::levels::Object;
 use quorate_checker::{History, Kind, Operation, Outcome, Value};
 
-/// What one key holds. What nobody knows exactly is a set of what it may be.
+/// The state of one key. A state that is not known exactly is the set of its possibilities.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Plain {
     Value(Value),
@@ -26,7 +26,7 @@ pub(crate) fn items(value: &Value) -> Vec<Value> {
 }
 
 pub(crate) fn text(value: &Value) -> Option<String> {
-    value.as_bytes().map(|bytes| String::from_utf8(bytes.to_vec()).expect("drawn texts are texts"))
+    value.as_bytes().map(|bytes| String::from_utf8(bytes.to_vec()).expect("generated texts are UTF-8"))
 }
 
 pub(crate) fn number(value: &Value) -> i128 {
@@ -45,16 +45,16 @@ pub(crate) fn initial(object: Object) -> Plain {
         Object::Queue => Plain::Queue(Vec::new()),
         Object::UnorderedQueue | Object::TotalQueue => Plain::Bags([Vec::new()].into()),
         Object::Mutex | Object::FencedLock => Plain::Lock(None, None),
-        Object::Registers | Object::Named => unreachable!("not drawn here"),
+        Object::Registers | Object::Named => unreachable!("this data type is not generated"),
     }
 }
 
-/// Every bag that is left when one of these is taken.
+/// Returns every bag that results from removing one element.
 fn one_less(bag: &[Value]) -> BTreeSet<Vec<Value>> {
     (0..bag.len()).map(|at| [&bag[..at], &bag[at + 1..]].concat()).collect()
 }
 
-/// What is held after a call that was answered so; `None` where the object would not have.
+/// Returns the state after a call, or `None` if the call's result is illegal in `state`.
 pub(crate) fn apply(object: Object, held: &Plain, call: &Operation) -> Option<Plain> {
     let (kind, value, known) = (call.kind, &call.value, call.outcome == Outcome::Ok);
     Some(match held {
@@ -68,7 +68,9 @@ pub(crate) fn apply(object: Object, held: &Plain, call: &Operation) -> Option<Pl
             Kind::Write => Plain::Text(text(value)),
             Kind::Read if text(value) == *now => held.clone(),
             Kind::Cas if text(call.expected()) == *now => Plain::Text(text(value)),
-            Kind::Append => Plain::Text(Some(now.clone().unwrap_or_default() + &text(value).expect("a text"))),
+            Kind::Append => {
+                Plain::Text(Some(now.clone().unwrap_or_default() + &text(value).expect("an append has a text value")))
+            }
             _ => return None,
         },
         Plain::Set(now) => {
@@ -124,7 +126,7 @@ pub(crate) fn apply(object: Object, held: &Plain, call: &Operation) -> Option<Pl
         }
         Plain::Lock(holder, token) => match kind {
             Kind::Acquire if holder.is_some() => return None,
-            // Some token that nobody saw: the least that there can be.
+            // The token was never observed, so assume the smallest possible one.
             Kind::Acquire if !known => Plain::Lock(Some(call.client.0), *token),
             Kind::Acquire if object == Object::FencedLock => {
                 let given = number(value);
@@ -140,7 +142,7 @@ pub(crate) fn apply(object: Object, held: &Plain, call: &Operation) -> Option<Pl
     })
 }
 
-/// The calls that may have taken effect, in the order of their beginnings.
+/// Returns the calls that may have taken effect, in invocation order.
 pub(crate) fn calls(history: &History) -> Vec<Operation> {
     let matters = |call: &&Operation| match (call.kind, call.outcome) {
         (_, Outcome::Fail) => false,
@@ -148,13 +150,13 @@ pub(crate) fn calls(history: &History) -> Vec<Operation> {
         _ => true,
     };
     let mut calls: Vec<Operation> = history.operations().iter().filter(matters).cloned().collect();
-    // At one time, what may have happened at any later one begins before what is over.
+    // At equal invocation times, calls with an unknown outcome sort before completed ones.
     calls.sort_by_key(|call| (call.invoke, call.outcome != Outcome::Unknown, call.end()));
     calls
 }
 
-/// Is there an order of all that surely happened and some of the rest that explains every answer, and in which whatever
-/// `must(a, b)` says stands before stands before?
+/// Returns whether some order of all completed calls and a subset of the unknown ones explains every result, with `a`
+/// before `b` whenever `must_precede(a, b)`.
 fn has_order(objects: &[Object], calls: &[Operation], must: &dyn Fn(usize, usize) -> bool) -> bool {
     fn place(
         objects: &[Object],
@@ -190,7 +192,7 @@ pub(crate) fn is_linearizable(objects: &[Object], calls: &[Operation]) -> bool {
     has_order(objects, calls, &|a, b| calls[a].end() < calls[b].invoke)
 }
 
-/// The order of each client: as its calls began.
+/// Returns whether `a` precedes `b` in one client's program order.
 pub(crate) fn is_session(calls: &[Operation], a: usize, b: usize) -> bool {
     a < b && calls[a].client == calls[b].client
 }

@@ -1,11 +1,12 @@
-//! Random small histories of every object: true runs, with answers replaced by those of other runs.
+//! Generates small random histories of every data type: correct executions, with some results replaced by those of
+//! other executions.
 
 use quorate_checker::levels::Object;
 use quorate_checker::{History, Kind, Operation, Outcome, Value};
 
 use super::Random;
 
-/// What is drawn before it is answered.
+/// A generated operation whose result is not filled in yet.
 struct Drawn {
     operation: Operation,
     point: i64,
@@ -31,7 +32,7 @@ fn kind_of(random: &mut Random, object: Object) -> Kind {
             one(random, &[Kind::Enqueue, Kind::Enqueue, Kind::Enqueue, Kind::Dequeue, Kind::Dequeue, Kind::Drain])
         }
         Object::Mutex | Object::FencedLock => one(random, &[Kind::Acquire, Kind::Release]),
-        Object::Registers | Object::Named => unreachable!("not drawn here"),
+        Object::Registers | Object::Named => unreachable!("this data type is not generated"),
     }
 }
 
@@ -48,7 +49,7 @@ fn value_of(random: &mut Random, object: Object, kind: Kind, fresh: &mut i64) ->
     }
 }
 
-/// What one key holds after some writes, as far as an answer shows it.
+/// Returns what a read of one key would return after `writes`.
 fn shown(object: Object, writes: &[&Operation]) -> Value {
     let mut items: Vec<Value> = Vec::new();
     let mut text: Option<String> = None;
@@ -71,7 +72,7 @@ fn shown(object: Object, writes: &[&Operation]) -> Value {
     }
 }
 
-/// A history of one or two keys that are these objects.
+/// Generates a history with one key for each of `objects`.
 pub(crate) fn draw(random: &mut Random, objects: &[Object], operations_max: u64) -> History {
     let mut history = History::new();
     for key in 0..objects.len() {
@@ -116,7 +117,7 @@ pub(crate) fn draw(random: &mut Random, objects: &[Object], operations_max: u64)
     history
 }
 
-/// Answers every call, most of them truly.
+/// Fills in every result. About `wrong_percent` percent of them are corrupted.
 fn answer(random: &mut Random, objects: &[Object], drawn: &mut [Drawn], lies: u64) {
     let mut order: Vec<usize> = (0..drawn.len()).collect();
     order.sort_by_key(|at| (drawn[*at].point, *at));
@@ -127,7 +128,7 @@ fn answer(random: &mut Random, objects: &[Object], drawn: &mut [Drawn], lies: u6
     for at in order {
         let key = drawn[at].operation.key.0 as usize;
         let lie = random.chance(lies);
-        // A lie shows what some of the writes would have left, also of those to come.
+        // A corrupted read reflects a random subset of the writes, including future ones.
         let from: Vec<usize> =
             if lie { all.iter().copied().filter(|_| random.chance(60)).collect() } else { happened.clone() };
         let writes: Vec<&Operation> =
@@ -169,7 +170,7 @@ fn answer(random: &mut Random, objects: &[Object], drawn: &mut [Drawn], lies: u6
     }
 }
 
-/// Takes a lock or gives it back, or fails to.
+/// Applies an acquire or release, or marks it as failed.
 fn lock(operation: &mut Operation, (holder, token): &mut (Option<u32>, i64), ok: bool, lie: bool, some: u64) {
     let is_possible = match operation.kind {
         Kind::Acquire => holder.is_none(),

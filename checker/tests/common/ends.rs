@@ -1,4 +1,5 @@
-//! What a run ended with, by the letter of what may be lost and what may be shown.
+//! Oracle for the eventual level: checks the final state directly against the rules for what may be lost and what may
+//! be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use quorate_checker::{Kind, Operation, Outcome, Value};
 
 use super::cells::{items, number};
 
-/// What a run ended with, by the letter; `None` where nothing tells.
+/// Returns whether one key's final state is valid, or `None` if the history does not decide it.
 pub(crate) fn end(object: Object, key: u32, calls: &[Operation]) -> Option<bool> {
     let calls: Vec<&Operation> = calls.iter().filter(|call| call.key.0 == key).collect();
     let put =
@@ -71,7 +72,7 @@ pub(crate) fn end(object: Object, key: u32, calls: &[Operation]) -> Option<bool>
     }))
 }
 
-/// Did everything that went in before the last drain come out?
+/// Returns whether every element enqueued before the last drain was delivered.
 fn total(calls: &[&Operation]) -> Option<bool> {
     let ok = |kind: Kind| calls.iter().copied().filter(move |call| call.kind == kind && call.outcome == Outcome::Ok);
     let unknown =

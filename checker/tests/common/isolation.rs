@@ -1,12 +1,12 @@
-//! Isolation levels by their definitions, by trying everything: orders of transactions, of versions, of snapshots and
-//! commits. Slow, plain, and written without a look at the library.
+//! Brute-force oracle for isolation levels. It tries every order of transactions, of versions, and of snapshots and
+//! commits. It is slow, simple, and independent of the library.
 
 use quorate_checker::Outcome;
 use quorate_checker::txn::{Isolation, Level, Order};
 
 use crate::txns::{Mop, Tx};
 
-/// Which transactions took effect, and the order of the writes of each key.
+/// One choice of which transactions committed, and the ordering constraints that apply.
 struct World<'a> {
     txs: &'a [Tx],
     happened: Vec<usize>,
@@ -14,7 +14,7 @@ struct World<'a> {
     realtime: bool,
 }
 
-/// Does some world explain the history at this level?
+/// Returns whether some choice of outcomes for the unknown transactions satisfies `level`.
 pub(crate) fn holds(txs: &[Tx], level: Level) -> bool {
     if !is_written(txs) {
         return false;
@@ -24,10 +24,13 @@ pub(crate) fn holds(txs: &[Tx], level: Level) -> bool {
         let chosen = |at: &usize| match txs[*at].outcome {
             Outcome::Ok => true,
             Outcome::Fail => false,
-            Outcome::Unknown => choice >> unknown.iter().position(|other| other == at).expect("listed") & 1 == 1,
+            Outcome::Unknown => {
+                choice >> unknown.iter().position(|other| other == at).expect("every unknown transaction is listed") & 1
+                    == 1
+            }
         };
         let happened: Vec<usize> = (0..txs.len()).filter(chosen).collect();
-        // Whoever is seen has happened, even where what is undone may be seen.
+        // An unknown transaction that was observed must have committed, even at levels that allow aborted reads.
         if unknown.iter().any(|at| !happened.contains(at) && is_seen(txs, *at)) {
             return false;
         }
@@ -43,7 +46,7 @@ pub(crate) fn holds(txs: &[Tx], level: Level) -> bool {
     })
 }
 
-/// Does an ok transaction show what this one wrote?
+/// Returns whether a committed transaction observed a write of transaction `at`.
 fn is_seen(txs: &[Tx], at: usize) -> bool {
     let written: Vec<(u8, u8)> = txs[at].mops.iter().filter_map(Mop::written).collect();
     txs.iter().filter(|tx| tx.outcome == Outcome::Ok).flat_map(|tx| &tx.mops).any(|mop| match mop {
@@ -53,7 +56,7 @@ fn is_seen(txs: &[Tx], at: usize) -> bool {
     })
 }
 
-/// Every value that an ok transaction read was written by somebody, and no element twice.
+/// Returns whether committed reads contain only written values, and no element twice.
 fn is_written(txs: &[Tx]) -> bool {
     let written: Vec<(u8, u8)> = txs.iter().flat_map(|tx| tx.mops.iter().filter_map(Mop::written)).collect();
     txs.iter().filter(|tx| tx.outcome == Outcome::Ok).flat_map(|tx| &tx.mops).all(|mop| match mop {
@@ -65,12 +68,12 @@ fn is_written(txs: &[Tx]) -> bool {
     })
 }
 
-/// What a key holds: a list, or the past of a register of which the last counts.
+/// Returns a key's values in write order: a list's elements, or a register's history, of which the last is current.
 fn held(state: &[(u8, u8)], key: u8) -> Vec<u8> {
     state.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value).collect()
 }
 
-/// Runs a transaction on a state; its writes, or nothing if it would have been answered otherwise.
+/// Runs a transaction on a state. Returns its writes, or `None` if its reads would have returned something else.
 fn run(tx: &Tx, state: &[(u8, u8)]) -> Option<Vec<(u8, u8)>> {
     let mut seen = state.to_vec();
     for mop in &tx.mops {
@@ -87,9 +90,9 @@ fn run(tx: &Tx, state: &[(u8, u8)]) -> Option<Vec<(u8, u8)>> {
 
 #[derive(Default)]
 struct Snapshots {
-    /// The state after each commit.
+    /// The committed writes, in commit order.
     log: Vec<(u8, u8)>,
-    /// Begun and not committed: the transaction, its writes, and the keys committed since.
+    /// The transactions that have begun but not committed, each with its writes.
     open: Vec<(usize, Vec<(u8, u8)>)>,
     begun: Vec<usize>,
     committed: Vec<usize>,
@@ -100,7 +103,7 @@ impl World<'_> {
         one != other && self.txs[one].is_before(&self.txs[other], self.process, self.realtime)
     }
 
-    /// Some order of whole transactions explains every answer.
+    /// Returns whether some serial order of the transactions explains every read.
     fn serial(&self, done: &mut Vec<usize>, state: &mut Vec<(u8, u8)>) -> bool {
         if done.len() == self.happened.len() {
             return true;
@@ -124,8 +127,8 @@ impl World<'_> {
         false
     }
 
-    /// Snapshot isolation: some order of beginnings and commits, each transaction reading what was committed when it
-    /// began, none committing over a write committed since.
+    /// Returns whether snapshot isolation holds: in some order of begins and commits, each transaction reads the state
+    /// committed when it began, and none overwrites a write committed since.
     fn snapshots(&self, at: &mut Snapshots) -> bool {
         if at.committed.len() == self.happened.len() {
             return true;
@@ -148,7 +151,7 @@ impl World<'_> {
         for place in 0..at.open.len() {
             let (next, writes) = at.open.remove(place);
             let keys: Vec<u8> = writes.iter().map(|(key, _)| *key).collect();
-            // Whoever is open and writes the same key would commit over this one: no later commit may be.
+            // An open transaction that writes the same key would later commit over this one, which is forbidden.
             let collides = at.open.iter().any(|(_, others)| others.iter().any(|(key, _)| keys.contains(key)));
             if !collides {
                 let length = at.log.len();
@@ -165,7 +168,7 @@ impl World<'_> {
         false
     }
 
-    /// No transaction contradicts its own earlier reads and writes.
+    /// Returns whether no transaction contradicts its own earlier reads and writes.
     fn internal(&self) -> bool {
         self.happened.iter().filter(|at| self.txs[**at].outcome == Outcome::Ok).all(|at| {
             let mops = &self.txs[*at].mops;
@@ -193,7 +196,7 @@ impl World<'_> {
         })
     }
 
-    /// The writes of a key by those that happened.
+    /// Returns the writes to a key by committed transactions.
     fn writes(&self, key: u8) -> Vec<(u8, usize)> {
         let of = |at: &usize| {
             let at = *at;
@@ -207,7 +210,7 @@ impl World<'_> {
         self.happened.iter().flat_map(of).collect()
     }
 
-    /// Adya's levels: some order of the versions of each key has no forbidden phenomenon.
+    /// Checks one of Adya's levels: some version order of each key has no forbidden phenomenon.
     fn versions(&self, isolation: Isolation) -> bool {
         if isolation >= Isolation::ReadCommitted && !self.committed_reads() {
             return false;
@@ -231,15 +234,15 @@ impl World<'_> {
         })
     }
 
-    /// Lists show the order of their versions; registers do not.
+    /// Returns whether a version order agrees with the list reads. Register reads do not constrain it.
     fn fits(&self, isolation: Isolation, key: u8, order: &[(u8, usize)]) -> bool {
         let order: Vec<u8> = order.iter().map(|(value, _)| *value).collect();
         let lists = self.lists(key);
         if isolation >= Isolation::ReadCommitted {
             return lists.iter().all(|list| order.starts_with(list));
         }
-        // Failed elements may be seen, but they are no versions; where reads contradict each other, what they all begin
-        // with is still the beginning.
+        // Aborted elements may be read, but they are not versions. If reads conflict, their common prefix must still
+        // start the order.
         let lists: Vec<Vec<u8>> =
             lists.iter().map(|list| list.iter().copied().filter(|value| order.contains(value)).collect()).collect();
         let whole: Vec<&[u8]> = self.lists(key);
@@ -265,7 +268,8 @@ impl World<'_> {
         .collect()
     }
 
-    /// G1a, G1b, and a transaction that reads what it writes only later.
+    /// Returns whether there is no aborted read (G1a), intermediate read (G1b) or read of a transaction's own later
+    /// write.
     fn committed_reads(&self) -> bool {
         self.happened.iter().filter(|at| self.txs[**at].outcome == Outcome::Ok).all(|at| {
             self.txs[*at].mops.iter().enumerate().all(|(place, mop)| {
@@ -307,11 +311,16 @@ impl World<'_> {
             }
             for reader in self.happened.iter().copied().filter(|at| self.txs[*at].outcome == Outcome::Ok) {
                 for mop in self.txs[reader].mops.iter().filter(|mop| mop.key() == *key) {
-                    // How many versions, in order, the read has behind it.
+                    // The number of versions, in order, that the read reflects.
                     let seen = match mop {
                         Mop::List(_, list) => list.len(),
                         Mop::Get(_, 0) => 0,
-                        Mop::Get(_, value) => 1 + order.iter().position(|(of, _)| of == value).expect("committed"),
+                        Mop::Get(_, value) => {
+                            1 + order
+                                .iter()
+                                .position(|(of, _)| of == value)
+                                .expect("the value was written by a committed transaction")
+                        }
                         Mop::Append(..) | Mop::Write(..) => continue,
                     };
                     if seen > 0 {

@@ -1,4 +1,5 @@
-//! Random small histories and a judge that tries every order: slow, plain, and written without a look at the library.
+//! Generators of small random histories, and a brute-force oracle that tries every order. The oracle is slow, simple,
+//! and independent of the library.
 #![allow(dead_code)]
 
 pub(crate) mod causality;
@@ -30,17 +31,17 @@ impl Random {
     }
 }
 
-/// What kinds of history to draw.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) operations: u64,
     pub(crate) clients: u64,
-    /// 0 for values written once each.
+    /// The number of distinct values, or 0 if every written value is unique.
     pub(crate) values: u64,
     pub(crate) cas: bool,
     pub(crate) deletes: bool,
     pub(crate) versions: bool,
-    /// Percent of answers that are drawn instead of true.
+    /// Percentage of results that are random instead of correct.
     pub(crate) lies: u64,
     pub(crate) unknowns: u64,
 }
@@ -64,7 +65,7 @@ struct Drawn {
     happens: bool,
 }
 
-/// A history of one key: a true register run with some answers replaced by lies.
+/// Generates a single-key history: a correct register execution with some results corrupted.
 pub(crate) fn draw_history(random: &mut Random, shape: Shape) -> History {
     let mut history = History::new();
     let key = history.key("k");
@@ -99,7 +100,7 @@ pub(crate) fn draw_history(random: &mut Random, shape: Shape) -> History {
         if random.chance(shape.unknowns) {
             operation = operation.unknown();
             happens = random.chance(50);
-            // The client of an unknown operation is not used again.
+            // Delay the client's next operation until long after an unknown outcome.
             now[client] = end + 1000;
         } else if operation.kind == Kind::Write && random.chance(10) {
             operation = operation.failed();
@@ -122,7 +123,7 @@ fn run(random: &mut Random, shape: Shape, drawn: &mut [Drawn]) {
     let mut held = Value::Absent;
     let mut version = 0;
     for (step, at) in order.iter().enumerate() {
-        // An expected value is often what is really there, so that compare-and-sets succeed.
+        // Usually expect the current value, so that compare-and-sets often succeed.
         if drawn[*at].operation.kind == Kind::Cas && random.chance(70) {
             let Operation { client, key, value, invoke, ret, outcome, .. } = drawn[*at].operation.clone();
             drawn[*at].operation = Operation::cas(client, key, held.clone(), value, invoke, ret);
@@ -168,7 +169,8 @@ fn run(random: &mut Random, shape: Shape, drawn: &mut [Drawn]) {
     }
 }
 
-/// Judges one key by trying every order. `by_version`: an answer that carries a write's version came from that write.
+/// Checks one key by trying every order. With `by_version`, a result that carries a write's version must come from that
+/// write.
 pub(crate) fn is_linearizable(history: &History, failed_cas: FailedCas, by_version: bool) -> bool {
     let ids: Vec<OperationId> = (0..history.len() as OperationId)
         .filter(|id| {

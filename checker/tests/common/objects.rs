@@ -1,4 +1,5 @@
-//! Random small histories of texts, sets, counters and queues, and a judge that tries every order on a plain object.
+//! Generates small random histories of texts, sets, counters and queues, with a brute-force oracle that tries every
+//! order.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use quorate_checker::{History, Kind, ModelKind, NEVER, Operation, Outcome, Value
 
 use super::Random;
 
-/// The plain object: a list of small numbers stands for all of them.
+/// The reference state. One list of small numbers represents all four data types.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Object(Option<Vec<i64>>);
 
@@ -18,7 +19,7 @@ fn text(items: &[i64]) -> Value {
     Value::text(&items.iter().map(|item| format!("{item}.")).collect::<String>())
 }
 
-/// What a read shows.
+/// Returns what a read would return.
 fn shown(model: ModelKind, object: &Object) -> Value {
     let items = object.0.clone().unwrap_or_default();
     match model {
@@ -34,7 +35,7 @@ fn shown(model: ModelKind, object: &Object) -> Value {
     }
 }
 
-/// The call, and the object after it; `None` if it would have been answered otherwise.
+/// Returns the state after a call, or `None` if the call's result is illegal.
 fn apply(model: ModelKind, object: &Object, call: &Operation, number: i64) -> Option<Object> {
     let mut items = object.0.clone().unwrap_or_default();
     match (call.kind, call.outcome) {
@@ -57,7 +58,7 @@ fn apply(model: ModelKind, object: &Object, call: &Operation, number: i64) -> Op
             };
         }
         (Kind::Acquire | Kind::Release | Kind::Drain | Kind::Txn | Kind::Send | Kind::Poll | Kind::Generate, _) => {
-            unreachable!("these objects have no such calls")
+            unreachable!("these data types do not support this operation")
         }
     }
     Some(Object(Some(items)))
@@ -111,7 +112,7 @@ pub(crate) fn draw(random: &mut Random, model: ModelKind) -> (History, Vec<(Oper
     let mut object = Object::default();
     for (_, operation, number) in &mut drawn {
         if operation.kind == Kind::Cas {
-            // What is expected is often what is there.
+            // Usually expect the current value.
             let there = shown(model, &object);
             let expected = if random.chance(70) { there.clone() } else { text(&[*number]) };
             let Operation { client, key, value, invoke, ret, outcome, .. } = operation.clone();
@@ -129,7 +130,7 @@ pub(crate) fn draw(random: &mut Random, model: ModelKind) -> (History, Vec<(Oper
             };
         }
         if operation.outcome == Outcome::Ok || random.chance(50) {
-            // A swap of unknown outcome that does not fit does nothing.
+            // An unknown-outcome swap whose expected value does not match has no effect.
             object = apply(model, &object, operation, *number).unwrap_or(object);
         }
         if operation.kind == Kind::Read && random.chance(lies) {

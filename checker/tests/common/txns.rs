@@ -1,4 +1,4 @@
-//! Transactions in tests: a short way to write them, and small databases that run them.
+//! Transaction test helpers: a shorthand notation, and small simulated databases that run transactions.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use quorate_checker::{History, Kind, NEVER, Operation, Outcome, Value};
 
 use crate::common::Random;
 
-/// One micro-operation. Keys and values are small numbers; a register holds 0 at first, read as nil.
+/// A micro-operation. Keys and values are small numbers. A register starts at 0, which is read as nil.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Mop {
     Append(u8, u8),
@@ -53,14 +53,14 @@ fn key_name(key: u8) -> String {
 pub(crate) struct Tx {
     pub(crate) client: u8,
     pub(crate) invoke: i64,
-    /// [`NEVER`] if its outcome is unknown.
+    /// The completion time, or `NEVER` if the outcome is unknown.
     pub(crate) end: i64,
     pub(crate) outcome: Outcome,
     pub(crate) mops: Vec<Mop>,
 }
 
-/// Transactions as `ax1 rx12 wy3 ry_`: append 1 to x, read [1 2] from x, write 3 to y, read nothing from y. A read of a
-/// list that is empty is `rx`.
+/// Parses shorthand such as `ax1 rx12 wy3 ry_`: append 1 to x, read `[1 2]` from x, write 3 to y, read nil from y. `rx`
+/// reads an empty list, and `gx1` reads 1 from a register.
 pub(crate) fn mops(text: &str) -> Vec<Mop> {
     let has_writes = text.contains('w') || text.contains('_') || text.contains('g');
     text.split_whitespace()
@@ -92,7 +92,7 @@ impl Tx {
         Tx { outcome: Outcome::Unknown, ..Tx::ok(client, invoke, NEVER, text) }
     }
 
-    /// Did it end before the other began, or did the same client run it before?
+    /// Returns whether this transaction precedes `other` in real-time or process order, as far as those are enabled.
     pub(crate) fn is_before(&self, other: &Tx, process: bool, realtime: bool) -> bool {
         self.outcome == Outcome::Ok
             && (realtime && self.end < other.invoke
@@ -100,7 +100,7 @@ impl Tx {
     }
 }
 
-/// The history of some transactions; each has the line of its place, from 1.
+/// Builds a history from transactions. Line numbers are their positions, starting at 1.
 pub(crate) fn history(txs: &[Tx]) -> History {
     let mut history = History::new();
     let key = history.key("");
@@ -119,25 +119,25 @@ pub(crate) fn history(txs: &[Tx]) -> History {
     history
 }
 
-/// How a small database runs transactions.
+/// How the simulated database executes transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runs {
-    /// One at a time, at a moment while it is open.
+    /// Atomically, at one instant while the transaction is open.
     Serially,
-    /// From a snapshot taken at the beginning; of two writers of a key the first to commit wins.
+    /// From a snapshot taken when it begins. Of two writers of a key, the first to commit wins.
     Snapshot,
-    /// The same from a snapshot that may be older than that.
+    /// Like `Snapshot`, but the snapshot may be stale.
     OldSnapshot,
-    /// Reads see what is committed at that moment; writes are put in place at the end.
+    /// Reads see the latest committed state, and writes are applied at commit.
     Committed,
-    /// Everything is seen and put in place at once; a failure takes nothing back.
+    /// Writes are applied and visible immediately, and a failure does not roll them back.
     Uncommitted,
 }
 
 pub(crate) const ALL_RUNS: [Runs; 5] =
     [Runs::Serially, Runs::Snapshot, Runs::OldSnapshot, Runs::Committed, Runs::Uncommitted];
 
-/// What to draw.
+/// The parameters of a generated workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) txns: usize,
@@ -145,7 +145,7 @@ pub(crate) struct Load {
     pub(crate) keys: u8,
     pub(crate) mops_max: u64,
     pub(crate) lists: bool,
-    /// Percent of reads that are drawn instead of true.
+    /// Percentage of reads that are corrupted.
     pub(crate) lies: u64,
     pub(crate) unknowns: u64,
     pub(crate) failures: u64,
@@ -161,7 +161,7 @@ struct Open {
 }
 
 impl Open {
-    /// One micro-operation on what the transaction sees.
+    /// Executes the next micro-operation against the state that the transaction sees.
     fn step(&mut self, seen: &Store, lists: bool, random: &mut Random, lies: u64) {
         let (key, write) = self.planned[self.tx.mops.len()];
         if let Some(value) = write {
@@ -185,32 +185,32 @@ impl Open {
     }
 }
 
-/// Applies writes. A register keeps its past, which nobody reads.
+/// Applies writes. A register keeps its old values, but only the last is read.
 fn apply(store: &mut Store, written: &[(u8, u8)]) {
     for (key, value) in written {
         store.entry(*key).or_default().push(*value);
     }
 }
 
-/// Runs drawn transactions, several at a time, micro-operation by micro-operation.
+/// Generates transactions and runs them concurrently, interleaving their micro-operations.
 pub(crate) fn draw(random: &mut Random, load: Load, runs: Runs) -> Vec<Tx> {
     let mut next_value: BTreeMap<u8, u8> = BTreeMap::new();
     let (mut stores, mut live): (Vec<Store>, Store) = (vec![Store::new()], Store::new());
     let mut writers: Vec<Vec<u8>> = vec![Vec::new()];
     let mut open: Vec<Option<Open>> = (0..load.clients).map(|_| None).collect();
-    // A client whose call never came back is not heard of again: its name goes to another.
+    // After an unknown outcome, the client slot continues under a new name.
     let mut names: Vec<u8> = (0..load.clients).collect();
     let mut next_name = load.clients;
     let (mut done, mut begun, mut now) = (Vec::new(), 0, 0);
     let mut last_begin: Vec<i64> = vec![-1; usize::from(load.clients)];
     while done.len() < load.txns {
-        // Coarse clocks: neighbours may share a moment.
+        // Simulate a coarse clock: consecutive events may have the same time.
         now += i64::from(random.chance(80));
         let slot = random.below(u64::from(load.clients)) as usize;
         let Some(mut at) = open[slot].take() else {
             if begun < load.txns {
                 begun += 1;
-                // One client runs one after the other, so its beginnings differ.
+                // A client's transactions are sequential, so their start times must differ.
                 now += i64::from(now == last_begin[slot]);
                 last_begin[slot] = now;
                 let client = names[slot];
@@ -232,7 +232,7 @@ pub(crate) fn draw(random: &mut Random, load: Load, runs: Runs) -> Vec<Tx> {
             }
             continue;
         };
-        // Whoever commits in place locks what it writes, and gives up where somebody else has done so.
+        // Under read committed, a transaction locks the keys it writes, and aborts if one is already locked.
         let next_key = at.planned.get(at.tx.mops.len()).filter(|(_, write)| write.is_some()).map(|(key, _)| *key);
         let is_locked = |other: &Option<Open>| {
             let written = other.iter().flat_map(|other| &other.written);

@@ -1,18 +1,18 @@
-//! The options of the command line, for tables of cases.
+//! Parses command-line options for table-driven tests.
 
 use quorate_checker::txn::RegisterOrder;
 use quorate_checker::{Asked, FailedCas, Format, Keys, ModelKind, NilReads, Order, RunOptions};
 
-/// The options behind the words of a command line.
+/// Parses a string of command-line flags into run options.
 pub(crate) fn options(words: &str) -> RunOptions {
     let mut options = RunOptions { verify: true, ..RunOptions::default() };
     let mut words = words.split_whitespace().filter(|word| *word != "-");
     while let Some(flag) = words.next() {
         let mut value = || words.next().unwrap_or_else(|| panic!("{flag} needs a value"));
         match flag {
-            "--level" => options.asked = Asked::from_name(value()).expect("a level"),
-            "--model" => options.options.model = ModelKind::from_name(value()).expect("a model"),
-            "--from" => options.reading.format = Some(Format::from_name(value()).expect("a form")),
+            "--level" => options.asked = Asked::from_name(value()).expect("a valid level name"),
+            "--model" => options.options.model = ModelKind::from_name(value()).expect("a valid model name"),
+            "--from" => options.reading.format = Some(Format::from_name(value()).expect("a valid format name")),
             "--order" => options.reading.order = Some(if value() == "times" { Order::Times } else { Order::Events }),
             "--nil" => options.reading.nil = Some(if value() == "any" { NilReads::Any } else { NilReads::Absent }),
             "--keys" => {
@@ -39,7 +39,7 @@ pub(crate) fn options(words: &str) -> RunOptions {
                 let never = value() == "never";
                 options.failed_cas = Some(if never { FailedCas::Never } else { FailedCas::Mismatch });
             }
-            other => panic!("{other} is not known here yet"),
+            other => panic!("flag {other} is not supported by this test helper"),
         }
     }
     options

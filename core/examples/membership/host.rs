@@ -1,32 +1,32 @@
-//! A network without machines: members hear words and see time pass, and nothing else.
+//! A minimal network simulator for failure detectors: members only receive messages and observe time.
 //!
-//! Everything comes from one seed: how long a word takes, whether it is lost, how late a slow member is. Members can be of any
-//! make, so that two of them can be put through the same.
+//! One seed determines message latency, message loss and the delays of slow members. Any implementation of [`Member`]
+//! can run on it, so two detectors can be compared under the same conditions.
 //!
-//! State: the members; what is on its way; who takes whom to be gone.
+//! State: the members, the scheduled events, and each member's view of the others.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// In microseconds, as all times here.
+/// One second. All times in this module are in microseconds.
 pub(crate) const SECOND: u64 = 1_000_000;
 
-/// Somebody who finds out who is there.
+/// A node running a failure detector.
 pub(crate) trait Member {
-    /// What it says to others.
+    /// The protocol's message type.
     type Word;
 
-    /// Hears a word, if there is one; time has passed in any case.
+    /// Advances the clock to `now` and handles the received message, if any.
     fn handle(&mut self, now: u64, heard: Option<(usize, Self::Word)>, said: &mut Said<Self::Word>);
 
-    /// When it wants to be woken.
+    /// Returns the time at which the member next needs to run.
     fn next_deadline(&self) -> u64;
 
-    /// How long a word is on the wire.
+    /// Returns the encoded size of a message.
     fn bytes(word: &Self::Word) -> usize;
 }
 
-/// What a member says to others, and what it has found out about them.
+/// The output of one step: messages to send, and state changes detected in other members.
 pub(crate) struct Said<W> {
     pub(crate) words: Vec<(usize, W)>,
     pub(crate) found: Vec<(usize, Found)>,
@@ -39,36 +39,36 @@ pub(crate) enum Found {
     Down,
 }
 
-/// How the network and the machines are.
+/// The faults of the network and the machines.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weather {
-    /// Of a hundred words so many are lost.
+    /// The percentage of messages that are lost.
     pub(crate) lost: u64,
-    /// So many members are slow, the first ones.
+    /// The number of slow members. They have the lowest indexes.
     pub(crate) slow: usize,
 }
 
-/// A word takes so long at least, and so long at most: a room full of machines.
+/// Minimum and maximum message latency, typical of one data center.
 const LATENCY: (u64, u64) = (200, 2_000);
-/// Whatever a slow member hears, says or does is late by up to so much, each time anew.
+/// Maximum delay of a slow member. Each receive, send and timer gets its own random delay.
 const LATE_MAX: u64 = 2 * SECOND;
 
-/// A network with members on it.
+/// A simulated network and its members.
 pub(crate) struct Host<M: Member> {
     pub(crate) now: u64,
     pub(crate) views: Views,
-    /// Words said so far, and their bytes if somebody wants to know.
+    /// The number of messages sent so far. `bytes` counts their size if it is `Some`.
     pub(crate) words: u64,
     pub(crate) bytes: Option<u64>,
     members: Vec<M>,
     weather: Weather,
     chance: Chance,
     coming: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    /// What the numbers in `coming` stand for.
+    /// Event storage, indexed by the slot numbers in `queue`.
     events: Vec<Option<Event<M::Word>>>,
     free: Vec<usize>,
     ordered: u64,
-    /// When each member will be woken next.
+    /// The next wake-up time of each member.
     wakes: Vec<u64>,
     said: Said<M::Word>,
 }
@@ -96,7 +96,7 @@ impl<M: Member> Host<M> {
             wakes,
             said: Said { words: Vec::new(), found: Vec::new() },
         };
-        // Machines are not started in the same instant.
+        // Stagger the start times.
         for member in 0..host.members.len() {
             let first = host.chance.below(SECOND);
             host.wake(member, first);
@@ -104,7 +104,7 @@ impl<M: Member> Host<M> {
         host
     }
 
-    /// Lets time pass; ends early once `is_over`.
+    /// Advances time by `span`, or until `is_over` returns true.
     pub(crate) fn run(&mut self, span: u64, is_over: impl Fn(&Views) -> bool) {
         let until = self.now + span;
         while let Some(&Reverse((at, _, number))) = self.coming.peek()
@@ -112,10 +112,10 @@ impl<M: Member> Host<M> {
         {
             self.coming.pop();
             self.now = at;
-            let Event { to, heard } = self.events[number].take().expect("what comes is there");
+            let Event { to, heard } = self.events[number].take().expect("a queued slot holds an event");
             self.free.push(number);
             if heard.is_none() && self.wakes[to] != at {
-                // It was woken sooner, and has slept on.
+                // This wake-up was superseded by an earlier one.
                 continue;
             }
             if !self.views.is_gone[to] {
@@ -128,12 +128,12 @@ impl<M: Member> Host<M> {
         self.now = until;
     }
 
-    /// A member is silent from now on.
+    /// Crashes a member permanently.
     pub(crate) fn kill(&mut self, member: usize) {
         self.views.is_gone[member] = true;
     }
 
-    /// A number below `end`.
+    /// Returns a random number below `end`.
     pub(crate) fn draw(&mut self, end: u64) -> u64 {
         self.chance.below(end)
     }
@@ -184,17 +184,18 @@ impl<M: Member> Host<M> {
     }
 }
 
-/// Who takes whom to be gone.
+/// Each member's view of the state of the others.
 pub(crate) struct Views {
     members: usize,
     slow: usize,
     is_gone: Vec<bool>,
-    /// What each member has found out about each.
+    /// A matrix of member states, indexed by observer and subject.
     found: Vec<Found>,
-    /// How many suspect each member or worse, and how many call it down.
+    /// For each member, how many others consider it suspect or down. `down_by` counts only those that consider it down.
     pub(crate) suspected_by: Vec<usize>,
     pub(crate) down_by: Vec<usize>,
-    /// How often a member was called down that was there and not slow, however many believed it.
+    /// False positives: how often a live member that is not slow was declared down, regardless of how many members
+    /// believed it.
     pub(crate) wronged: u64,
 }
 
@@ -223,7 +224,7 @@ impl Views {
     }
 }
 
-/// Splitmix64 (Steele, Lea, Flood, OOPSLA 2014): small, fast, and the same everywhere.
+/// SplitMix64 (Steele, Lea, Flood, OOPSLA 2014): a small, fast and portable RNG.
 struct Chance(u64);
 
 impl Chance {

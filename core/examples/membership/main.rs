@@ -1,15 +1,15 @@
-//! What it costs to know who is there, how soon it is known, and how truly.
+//! Failure detector benchmark: traffic, detection time and false positives.
 //!
 //! ```text
 //! cargo run --release -p quorate-core --example membership [TIMES [MEMBERS…]]
 //! cargo run --release -p quorate-core --example membership live MEMBERS LOST HOURS
 //! ```
 //!
-//! The second goes on for long: how often somebody is called down although there, where so many of a hundred words are lost.
+//! The first form takes about a minute, and TIMES multiplies the length of every run. The second is a long run that
+//! counts how often a live member is declared down when LOST percent of messages are lost.
 //!
-//! Nodes of which only the failure detector is awake, on a network that a seed draws: each message takes 0.2 to 2 ms, some are
-//! lost, and whatever a slow member hears, says or does is late by up to 2 s. All runs take so many times longer than those of a
-//! minute. `core/peers` puts another detector through the same.
+//! The nodes run only their failure detectors, on a seeded network: each message takes 0.2 to 2 ms, some are lost, and
+//! every action of a slow member is delayed by up to 2 s. `core/peers` runs another detector under the same conditions.
 
 mod host;
 mod member;
@@ -20,38 +20,38 @@ use member::{Detector, config, settled};
 use runs::{crash, live, percentile, rest};
 
 const SEED: u64 = 7;
-/// More members take too long to get to know each other twice.
+/// The largest cluster that is also run without local health awareness. Larger ones take too long to bootstrap twice.
 const COMPARED_MAX: usize = 200;
 
 fn main() {
     let mut words = std::env::args().skip(1).peekable();
     let is_long = words.next_if(|word| word == "live").is_some();
-    let numbers: Vec<u64> = words.map(|text| text.parse().expect("numbers")).collect();
+    let numbers: Vec<u64> = words.map(|text| text.parse().expect("the arguments must be numbers")).collect();
     if is_long {
-        let [members, lost, hours] = numbers[..] else { panic!("live MEMBERS LOST HOURS") };
+        let [members, lost, hours] = numbers[..] else { panic!("usage: membership live MEMBERS LOST HOURS") };
         return live_long(members as usize, lost, hours);
     }
     let times = numbers.first().copied().unwrap_or(1);
     let sizes = numbers.get(1..).filter(|given| !given.is_empty()).unwrap_or(&[5, 100, 1_000]);
     let sizes: Vec<_> = sizes.iter().map(|&members| settled(members as usize, &config(true), SEED)).collect();
-    println!("{:>7} {:>10} {:>8}   at rest, of each member in a second", "members", "messages", "bytes");
+    println!("{:>7} {:>10} {:>8}   idle traffic per member and second", "members", "messages", "bytes");
     for members in &sizes {
         let (words, bytes) = rest(members.clone(), 60, SEED);
         println!("{:>7} {words:>10.2} {bytes:>8.0}", members.len());
     }
     println!(
         "\n{:>7} {:>10} {:>15} {:>15} {:>15}   after a crash: p50 and p99 in s",
-        "members", "crashes", "suspected", "all know", "all: down"
+        "members", "crashes", "suspected", "all suspect", "all see down"
     );
     sizes.iter().for_each(|members| crashes(members, times));
     println!(
-        "\n{:>7} {:>6} {:>6} {:>8} {:>8} {:>8}   called down although there, without local health and with it",
+        "\n{:>7} {:>6} {:>6} {:>8} {:>8} {:>8}   false positives, without and with local health awareness",
         "members", "lost", "slow", "hours", "without", "with"
     );
     sizes.iter().for_each(|members| wrongs(members, times));
 }
 
-/// In a hundred runs, so that one can see how it goes.
+/// Counts false positives in 100 runs, printing the progress after each.
 fn live_long(members: usize, lost: u64, hours: u64) {
     let settled = settled(members, &config(true), SEED);
     let (mut lived, mut wronged) = (0, 0);
@@ -59,7 +59,7 @@ fn live_long(members: usize, lost: u64, hours: u64) {
         let each = hours * run / 100 - lived;
         wronged += live(settled.clone(), Weather { lost, slow: 0 }, each, SEED + run);
         lived += each;
-        println!("{members} members, {lost} % lost: {lived} member-hours, {wronged} times called down although there");
+        println!("{members} members, {lost} % loss: {lived} member-hours, {wronged} false positives");
     }
 }
 

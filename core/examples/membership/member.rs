@@ -1,4 +1,4 @@
-//! Nodes of which only the failure detector is awake.
+//! Quorate nodes that run only their failure detectors.
 
 use super::host::{Found, Member, Said};
 use bytes::Bytes;
@@ -18,22 +18,22 @@ const START_OF_WALLS: u64 = 1_700_000_000_000_000;
 #[derive(Clone)]
 pub(crate) struct Detector(Node);
 
-/// A configuration in which nothing but the detector has anything to do, with local health or without.
+/// Returns a configuration that disables everything but the failure detector, with or without local health awareness.
 pub(crate) fn config(has_health: bool) -> Config {
     let all = Config::default();
     let local_health_max = if has_health { all.local_health_max } else { 0 };
     Config { repair_interval: Duration::ZERO, election_timeout: Duration::ZERO, local_health_max, ..all }
 }
 
-/// Members that know each other, at time zero.
+/// Returns a bootstrapped cluster at time zero.
 pub(crate) fn settled(members: usize, config: &Config, seed: u64) -> Vec<Detector> {
     let ids = 1..=members as u32;
     let named = ids.clone().map(|id| config::Member::new(NodeId(id), "z", format!("r{id}"))).collect();
     let all = Keyspace::new(Bytes::new(), Mode::Lww, [1, 1, 1]);
-    let founding = Founding::checked(CLUSTER, named, 16, 1, vec![all]).expect("a cluster that can be");
+    let founding = Founding::checked(CLUSTER, named, 16, 1, vec![all]).expect("the bootstrap configuration is valid");
     let found = |id| Node::found(NodeId(id), founding.clone(), config.clone(), seed ^ u64::from(id));
     let mut nodes: Vec<Node> = ids.map(found).collect();
-    // The last word is heard first: whoever waits for everybody looks for the first who is missing.
+    // Deliver in LIFO order for speed: a node that waits for all peers scans for the first one still missing.
     let mut waiting: Vec<(usize, Input)> = (0..members).map(|at| (at, Input::Tick)).collect();
     let mut effects = Effects::of_results();
     let mut stored = 0;
@@ -44,7 +44,7 @@ pub(crate) fn settled(members: usize, config: &Config, seed: u64) -> Vec<Detecto
                 Effect::Send { to, message } => (index(to), Input::Message { from: id(at), message }),
                 Effect::Store { token, op } => {
                     stored += 1;
-                    // Nobody will ever read it.
+                    // The data is never read back.
                     let outcome = MapTree::default().carry_out(op);
                     (at, Input::Stored { token, outcome, synced: LogPosition(stored) })
                 }
@@ -53,7 +53,7 @@ pub(crate) fn settled(members: usize, config: &Config, seed: u64) -> Vec<Detecto
             waiting.push(next);
         }
     }
-    assert!(nodes.iter().all(|node| node.standing() == Standing::Member), "all know each other");
+    assert!(nodes.iter().all(|node| node.standing() == Standing::Member), "every node has become a member");
     nodes.into_iter().map(Detector).collect()
 }
 
@@ -79,17 +79,17 @@ impl Member for Detector {
                     said.found.push((index(notice.node()), found));
                 }
                 Effect::Notice(_) => {}
-                Effect::Store { .. } | Effect::Reply { .. } => unreachable!("nothing else is awake"),
+                Effect::Store { .. } | Effect::Reply { .. } => unreachable!("only the failure detector is active"),
             }
         }
     }
 
     fn next_deadline(&self) -> u64 {
-        self.0.next_deadline().expect("it always has somebody to ask").as_micros()
+        self.0.next_deadline().expect("the detector always has a probe scheduled").as_micros()
     }
 
     fn bytes(word: &Message) -> usize {
-        assert!(matches!(word.body, Body::Membership(_)), "nothing else is awake");
+        assert!(matches!(word.body, Body::Membership(_)), "only the failure detector is active");
         wire::encode(CLUSTER, 0, word).len()
     }
 }

@@ -1,11 +1,11 @@
-//! What members of any make are put through, and what is read off.
+//! Experiments that can be run on any failure detector.
 
 use super::host::{Host, Member, SECOND, Views, Weather};
 
-/// Nobody waits longer for a verdict.
+/// Maximum time to wait for each stage of detection.
 const VERDICT_WITHIN: u64 = 600 * SECOND;
 
-/// Nobody crashes for so many hours, those of all members together: how often somebody was called down all the same.
+/// Runs for `member_hours` without crashes, and returns the number of false positives.
 pub(crate) fn live<M: Member>(members: Vec<M>, weather: Weather, member_hours: u64, seed: u64) -> u64 {
     let span = member_hours * 3_600 * SECOND / members.len() as u64;
     let mut host = Host::new(members, weather, seed);
@@ -13,8 +13,8 @@ pub(crate) fn live<M: Member>(members: Vec<M>, weather: Weather, member_hours: u
     host.views.wronged
 }
 
-/// One member crashes while nothing else is wrong, so many times. In order, how long it took until somebody suspected it; from
-/// there until all had heard of that; and from the crash until all called it down.
+/// Crashes one member of a healthy cluster, in each of `times` runs. Returns three sorted lists of durations: from the
+/// crash to the first suspicion, from then until all members suspect it, and from the crash until all declare it down.
 pub(crate) fn crash<M: Member>(members: impl Fn() -> Vec<M>, times: u64, seed: u64) -> [Vec<u64>; 3] {
     let mut took = [const { Vec::new() }; 3];
     for time in 0..times {
@@ -40,13 +40,13 @@ pub(crate) fn crash<M: Member>(members: impl Fn() -> Vec<M>, times: u64, seed: u
     took
 }
 
-/// Of sorted times the one that so many of a hundred do not exceed, in seconds.
+/// Returns the given percentile of sorted durations, in seconds.
 pub(crate) fn percentile(sorted: &[u64], percent: usize) -> f64 {
     let at = (sorted.len() * percent).div_ceil(100).max(1) - 1;
     sorted[at] as f64 / SECOND as f64
 }
 
-/// What each member says in a second while nothing happens: words, and their bytes.
+/// Returns the messages and bytes that each member sends per second in an idle cluster.
 pub(crate) fn rest<M: Member>(members: Vec<M>, seconds: u64, seed: u64) -> (f64, f64) {
     let member_seconds = members.len() as f64 * seconds as f64;
     let mut host = Host::new(members, Weather::default(), seed);

@@ -1,14 +1,14 @@
-//! Hostile bytes against the decoders of what peers send.
+//! Fuzz target for the wire decoders.
 //!
-//! The first byte chooses how the rest is used: as it is, or as frames whose magic, cluster, lengths and checksums are
-//! put right, so that the bytes reach the reassembly, prost and the validation behind them. Whatever is accepted must
-//! read the same when it is written again, and no decoder may hold more than its limits.
+//! The first byte selects how the rest is used: as raw input, or to build frames with valid magic, cluster, lengths and
+//! checksums, so that the input reaches reassembly, prost and field validation. Every accepted message must survive a
+//! round trip, and the decoder must stay within its memory limits.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use quorate_core::types::id::ClusterId;
 use quorate_core::io::wire::{self, Decoder, Hello, Limits};
+use quorate_core::types::id::ClusterId;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const PAYLOAD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - 40;
@@ -26,7 +26,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let mut decoder = Decoder::new(CLUSTER, LIMITS);
     let mut input = BytesMut::new();
-    // In pieces, as a connection gives them; not so many that a long input takes long.
+    // Feed the input in chunks, as a connection would. Limit their number so that long inputs stay fast.
     for piece in bytes.chunks(1 + bytes.len() / 64 + usize::from(how >> 1) * 509) {
         input.extend_from_slice(piece);
         loop {
@@ -35,26 +35,26 @@ fuzz_target!(|data: &[u8]| {
                 Ok(None) => break,
                 Err(error) => {
                     assert_eq!(decoder.held_bytes(), 0);
-                    assert_eq!(decoder.next(&mut input), Err(error), "the first error is final");
+                    assert_eq!(decoder.next(&mut input), Err(error), "the first error is permanent");
                     return;
                 }
             }
         }
-        assert!(input.len() < wire::FRAME_BYTES_MAX + piece.len(), "a complete frame was left");
+        assert!(input.len() < wire::FRAME_BYTES_MAX + piece.len(), "a complete frame was not consumed");
     }
 });
 
-/// Frames as `data` describes them, 4 bytes and a part of the payload at a time.
+/// Builds well-formed frames from `data`. Each frame consumes 4 bytes and part of its payload.
 ///
-/// Each of five streams has a shape (kind, number of parts, lengths) from the first 30 bytes, so that frames of a stream
-/// fit together unless a mutation says otherwise. A payload begins with as many bytes of `data` as its frame asks for,
-/// and the rest of it is zeros: an input that had to hold 64 KiB for a full frame would never get to a second one.
+/// The first 30 bytes define the shape (kind, number of parts, lengths) of five streams, so the frames of a stream are
+/// consistent unless a mutation changes that. A payload starts with bytes from `data` and is padded with zeros.
+/// Otherwise a full frame would need 64 KiB of input, and the fuzzer would never reach a second one.
 fn mended(data: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let Some((shapes, mut data)) = data.split_first_chunk::<30>() else { return bytes };
     while let Some((&[stream, part, odd, given], rest)) = data.split_first_chunk::<4>() {
         let shape = &shapes[usize::from(stream % 5) * 6..][..6];
-        // Now and then a frame of another message on the same stream.
+        // Occasionally put a frame of another message on the same stream.
         let kind = if odd & 0xc0 == 0xc0 { odd & 0x3f } else { shape[0] };
         let parts = usize::from(shape[1] % 4);
         let last = 1 + usize::from(u16::from_le_bytes([shape[2], shape[3]])) % PAYLOAD_BYTES_MAX;

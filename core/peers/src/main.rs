@@ -1,4 +1,4 @@
-//! Protocols of others beside ours, under the same schedules.
+//! Compares Quorate's Raft and SWIM implementations with third-party ones under the same schedules.
 //!
 //! ```text
 //! cargo run --release --manifest-path core/peers/Cargo.toml -- raft [SCHEDULES]
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
             swim::compare(arguments);
             Ok(())
         }
-        _ => Err("what to compare: raft or swim".into()),
+        _ => Err("expected a protocol to compare: raft or swim".into()),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,8 +1,8 @@
-//! Finding out who is there: our nodes beside those of foca, as its authors advise for a local network.
+//! Compares Quorate's failure detector with foca in its recommended LAN configuration.
 //!
-//! Both live through the same weather, crashes and hours; see `core/examples/membership`, whose network this is. Both ask somebody
-//! once a second. foca gives him half of it before it asks others, and a suspect `4 log10(N)` seconds whatever happens; what is new
-//! it tells three others five times a second.
+//! Both run under the same network conditions, crashes and durations, on the network of `core/examples/membership`.
+//! Both probe one member per second. foca waits half a second before it probes indirectly, uses a fixed suspicion
+//! timeout of `4 log10(N)` seconds, and gossips updates to three members five times per second.
 
 #[path = "../../examples/membership/host.rs"]
 mod host;
@@ -22,13 +22,13 @@ use std::time::Duration;
 
 const MEMBERS: usize = 100;
 const SEED: u64 = 7;
-/// Of all members together, in each weather.
+/// Member-hours to run under each network condition.
 const HOURS: u64 = 20;
 
 pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) {
-    let times = arguments.next().map_or(1, |text| text.parse().expect("a number"));
+    let times = arguments.next().map_or(1, |text| text.parse().expect("TIMES must be a number"));
     let settled = member::settled(MEMBERS, &member::config(true), SEED);
-    println!("{MEMBERS} members; a crash in s, p50 and p99; called down although there, in 1,000 member-hours");
+    println!("{MEMBERS} members; crash detection time in s (p50, p99); false positives per 1,000 member-hours");
     println!("{:<8} messages  bytes  suspected      down by all    lost 1 %    5 %   10 %   20 %  one slow", "");
     line("quorate", || settled.clone(), times);
     line("foca", || (0..MEMBERS).map(Peer::new).collect(), times);
@@ -49,7 +49,7 @@ fn line<M: Member>(name: &str, members: impl Fn() -> Vec<M>, times: u64) {
     println!();
 }
 
-/// Who was called down comes back under another name.
+/// A foca identity. A member that was declared down rejoins with a higher incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Name {
     number: u16,
@@ -79,7 +79,7 @@ struct Peer {
 
 impl Peer {
     fn new(number: usize) -> Self {
-        let config = Config::new_lan(NonZeroU32::new(MEMBERS as u32).expect("some"));
+        let config = Config::new_lan(NonZeroU32::new(MEMBERS as u32).expect("MEMBERS is not zero"));
         let name = Name { number: number as u16, life: 0 };
         let foca = Foca::new(name, config, StdRng::seed_from_u64(SEED ^ number as u64), PostcardCodec);
         Self { foca, runtime: AccumulatingRuntime::new(), timers: Vec::new(), has_begun: false }
@@ -89,7 +89,7 @@ impl Peer {
         let me = self.foca.identity().number;
         let others = (0..MEMBERS as u16).filter(|&number| number != me);
         let others = others.map(|number| foca::Member::alive(Name { number, life: 0 }));
-        self.foca.apply_many(others, false, &mut self.runtime).expect("nobody is known twice");
+        self.foca.apply_many(others, false, &mut self.runtime).expect("member identities are unique");
     }
 }
 
@@ -100,7 +100,7 @@ impl Member for Peer {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.begin();
         }
-        // Late answers and words to names that are over are errors to it, and leave nothing undone.
+        // foca reports late replies and messages for old identities as errors. They are safe to ignore.
         if let Some((_, word)) = heard {
             let _ = self.foca.handle_data(&word, &mut self.runtime);
         }
@@ -119,7 +119,7 @@ impl Member for Peer {
             let (of, found) = match notification {
                 OwnedNotification::MemberUp(of) => (of, Found::Alive),
                 OwnedNotification::MemberDown(of) => (of, Found::Down),
-                // A question may still be open to somebody who was called down meanwhile.
+                // A probe may still be outstanding for a member that has since been declared down.
                 OwnedNotification::ProbeFailed(_, of) if self.foca.iter_members().any(|member| *member.id() == of) => {
                     (of, Found::Suspect)
                 }

@@ -1,10 +1,10 @@
-//! Which partitions are to move, so that every member keeps its share of them.
+//! Rebalancing: plans partition moves so that every member holds an equal share of the replicas.
 //!
-//! Removal men with a list: whoever leaves is emptied first, and then whoever has two more than somebody else gives one away, as
-//! long as that puts no two copies nearer to each other. So a cluster whose members never changed moves nothing, and of what
-//! has to move each copy moves once.
+//! Leaving members are drained first. Then a member that holds at least two more replicas than another gives one away,
+//! provided that this does not worsen the spread over failure domains. A cluster whose membership never changed
+//! therefore moves nothing, and a replica that has to move does so only once.
 //!
-//! Pure: the list follows from what the cluster is, and from who is there to take something over.
+//! The plan is a pure function of the cluster metadata and of which members are up.
 
 use super::{Change, ClusterState, Home, PartitionChange, Replicas, Stage, Step};
 use crate::types::config::Member;
@@ -14,11 +14,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-/// So many partitions are changed at a time: a change has to fit a record of the log.
+/// Maximum number of partitions in one change, so that the change fits in a log record.
 pub(crate) const COUNTED_TOGETHER: usize = 256;
 
-/// How many copies must have given all they have before another one counts that was lost: what a majority has acknowledged is with
-/// one of so many; what one home has acknowledged alone, with any of those that are left.
+/// Returns how many replicas must stream all their data before a rebuilt one is in sync. With majority writes, the
+/// sources must intersect every majority. If one replica can acknowledge a write alone, all remaining in-sync replicas
+/// are needed.
 pub(crate) fn sources_needed(keyspace: &Keyspace, homes: usize, counted: usize) -> usize {
     match keyspace.rules().versions {
         Versions::Quorum => homes - homes / 2,
@@ -27,25 +28,25 @@ pub(crate) fn sources_needed(keyspace: &Keyspace, homes: usize, counted: usize) 
     }
 }
 
-/// Somebody who could keep copies.
+/// A member that could hold replicas.
 struct Candidate<'a> {
     member: &'a Member,
     is_there: bool,
     leaves: bool,
-    /// Copies of the group that it keeps, or will.
+    /// Number of the group's replicas that it holds, or will hold once the current moves complete.
     load: usize,
 }
 
 impl Candidate<'_> {
-    /// Whether it could keep more.
+    /// Returns whether the member can take more replicas.
     fn takes(&self) -> bool {
         self.is_there && !self.leaves
     }
 }
 
 impl ClusterState {
-    /// The next step towards members that keep equal shares, and none of those who leave; `None` where nothing is to be done.
-    /// At most `together` partitions move at a time. Nobody takes anything over who is not there.
+    /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. At
+    /// most `moves_max` partitions move concurrently, and only members that are up receive replicas.
     pub fn next_moves(&self, together: usize, is_there: impl Fn(NodeId) -> bool) -> Option<Change> {
         if together == 0 || self.rows.members.is_empty() && self.rows.partitions.is_empty() {
             return None;
@@ -53,12 +54,12 @@ impl ClusterState {
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
         let (mut under_way, mut given_up) = (0, Vec::new());
         for config in moving {
-            // One that waits for somebody who is away is in no other's way.
+            // A move that is waiting for a source that is down does not count against the limit.
             let gives = |home: Home| !home.counted || is_there(home.node);
             under_way += usize::from(config.replicas().old_homes().all(gives));
-            // Whoever was to take it over has gone meanwhile, and is needed for every answer: somebody else will.
+            // Abort a move whose target is gone or down: every quorum depends on it. Another target will be chosen.
             let has_gone = |home: Home| !self.names(home.node) || self.is_leaving(home.node) || !is_there(home.node);
-            // And whoever comes says when it is complete: of two none knows that of the other.
+            // Also abort a move with several targets: a target reports completion, and it cannot know about the others.
             if config.replicas().newcomers().any(has_gone) || config.replicas().newcomers().count() > 1 {
                 let (group, partition) = (config.group, config.partition);
                 given_up.push(PartitionChange { group, partition, step: Step::Abort });
@@ -76,14 +77,15 @@ impl ClusterState {
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));
         }
-        // Who is there says itself when it has nothing left ([`crate::vacate`]): perhaps it keeps writes for others.
+        // Only lost members are removed here. A live one proposes its own removal, because it may still hold fallback
+        // writes.
         let mut lost = self.rows.members.keys().filter(|node| self.is_lost(**node) && self.has_handed_over(**node));
         lost.next().map(|&node| Change::Remove { node })
     }
 
-    /// What makes copies count that can never be proven whole, since too many were lost with them: one of each such partition, and
-    /// not more than one change can hold. A move that waits for such copies is given up first. For an operator who accepts that
-    /// acknowledged writes may be gone.
+    /// Returns a change that forces partitions back into service when too many replicas were lost to rebuild them. It
+    /// marks one replica of each such partition as in sync, up to the size limit of a change; a move that waits for
+    /// such replicas is aborted first. For an operator who accepts that acknowledged writes may be lost.
     pub fn accepting_loss(&self, is_there: impl Fn(NodeId) -> bool) -> Option<Change> {
         let stuck = self.changed_places().filter_map(|(group, partition)| {
             let replicas = self.replicas(group, partition);
@@ -105,19 +107,20 @@ impl ClusterState {
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 
-    /// When a home was left out that still has what it held until then; absent for one that has come back on an empty disk.
+    /// Returns the epoch at which a replica went out of sync, if it still has its data from then. Returns `None` if the
+    /// node has rejoined with an empty disk.
     fn counted_until(&self, home: Home) -> Option<Epoch> {
         self.life(home.node).is_none_or(|life| life.admitted < home.life).then_some(home.life)
     }
 
-    /// Whether enough copies count to make up for one that was lost: see [`crate::refill`].
+    /// Returns whether enough replicas are in sync to rebuild a lost one.
     fn can_be_filled(&self, group: GroupId, replicas: Replicas<'_>) -> bool {
         let (all, counted) = (replicas.old_homes().count(), replicas.old_homes().filter(|home| home.counted).count());
         let needed = self.keyspaces_of(group).map(|keyspace| sources_needed(keyspace, all, counted));
         counted >= needed.max().unwrap_or(1)
     }
 
-    /// Whether a member keeps any partition, on either side of a move.
+    /// Returns whether a member is a replica of any partition, on either side of a move.
     pub(super) fn is_home(&self, node: NodeId) -> bool {
         self.places().any(|(group, partition)| self.replicas(group, partition).home(node).is_some())
     }
@@ -143,12 +146,12 @@ impl ClusterState {
                 candidates.entry(home.node).and_modify(|candidate| candidate.load += 1);
             }
         }
-        // Nearly always nobody has anything to give, and no partition has to be looked at again.
+        // Fast path: almost always the group is balanced, and the partitions need no second pass.
         let Some(least) = candidates.values().filter(|one| one.takes()).map(|one| one.load).min() else { return };
         if !candidates.values().any(|one| one.load > 0 && one.leaves || one.load >= least + 2) {
             return;
         }
-        // What can be given to whoever has least need not be given to anybody else first.
+        // Prefer moves to the least loaded members, so that a replica does not have to move twice.
         let before = steps.len();
         for to_the_least in [true, false] {
             for partition in 0..self.partitions() {
@@ -163,7 +166,7 @@ impl ClusterState {
         }
     }
 
-    /// The homes of a partition with one of them replaced, if that is an improvement.
+    /// Returns the partition's replica set with one member replaced, if that improves the balance.
     fn better(
         &self,
         group: GroupId,
@@ -171,8 +174,8 @@ impl ClusterState {
         candidates: &mut BTreeMap<NodeId, Candidate<'_>>,
         to_the_least: bool,
     ) -> Option<Vec<NodeId>> {
-        // Every copy that counts is asked for what it has. One that is being made anew comes first, unless it is that of somebody
-        // who leaves.
+        // Every in-sync replica must be up, because it is a source. A rebuild in progress must finish first, unless its
+        // member is leaving.
         let is_whole = |home: Home| {
             let of = candidates.get(&home.node);
             of.is_some_and(|one| if home.counted { one.is_there } else { one.leaves })
@@ -208,7 +211,7 @@ impl ClusterState {
     }
 }
 
-/// With how many others a member shares its region, its zone and its rack.
+/// Returns how many of `others` share the member's region, zone and rack.
 fn nearness<'a>(member: &Member, others: impl Iterator<Item = &'a Member>) -> [usize; 3] {
     let mut shared = [0; 3];
     for other in others.filter(|other| other.region == member.region) {
@@ -249,7 +252,7 @@ mod tests {
         rows.into_iter().for_each(|row| state.learn(row));
     }
 
-    /// Does all that is proposed, and completes each move; returns how many copies have moved.
+    /// Applies every proposed change and completes each move. Returns the number of replicas moved.
     fn settle(state: &mut ClusterState) -> usize {
         let mut moved = 0;
         let keeper = |state: &ClusterState| {
@@ -268,7 +271,7 @@ mod tests {
             moved += steps.len();
             let done = |change: &PartitionChange| PartitionChange { step: Step::UseNew, ..change.clone() };
             read(state, &Change::Partitions(steps.iter().map(done).collect()));
-            assert!(moved < 1_000, "it comes to an end");
+            assert!(moved < 1_000, "rebalancing terminates");
         }
         moved
     }
@@ -292,12 +295,12 @@ mod tests {
     #[test]
     fn who_comes_gets_its_share_and_no_copy_moves_that_need_not() {
         let mut state = founded(3, 9, &[3, 2]);
-        assert_eq!(state.next_moves(16, |_| true), None, "nothing has changed");
+        assert_eq!(state.next_moves(16, |_| true), None, "an unchanged cluster moves nothing");
         for id in 4..=6 {
             admit(&mut state, id, 9);
             let moved = settle(&mut state);
             let ideal = 64 * 5 / id as usize;
-            assert!(moved <= ideal + 2, "{moved} of {ideal} for n{id}");
+            assert!(moved <= ideal + 2, "moved {moved} replicas for n{id}; the minimum is {ideal}");
             for group in [GroupId(0), GroupId(1)] {
                 let loads = loads(&state, group);
                 let (most, least) = (loads.values().max().unwrap(), loads.values().min().unwrap());
@@ -317,17 +320,14 @@ mod tests {
             let done = steps.into_iter().map(|change| PartitionChange { step: Step::UseNew, ..change });
             read(&mut state, &Change::Partitions(done.collect()));
         }
-        assert!(!state.has_handed_over(NodeId(2)), "nobody goes who votes");
+        assert!(!state.has_handed_over(NodeId(2)), "a voter cannot be removed");
         settle(&mut state);
-        assert!(
-            state.names(NodeId(2)) && state.has_handed_over(NodeId(2)),
-            "it says itself that nothing is left with it"
-        );
+        assert!(state.names(NodeId(2)) && state.has_handed_over(NodeId(2)), "a live member proposes its own removal");
         read(&mut state, &Change::Remove { node: NodeId(2) });
         assert!(!state.names(NodeId(2)) && state.members_len() == 4);
         let loads = loads(&state, GroupId(0));
         assert!(loads.len() == 4 && loads.values().all(|load| load.abs_diff(48) <= 1), "{loads:?}");
-        // Three copies need three members.
+        // Three replicas need three members.
         read(&mut state, &Change::Leave { node: NodeId(1), is_lost: true });
         settle(&mut state);
         let last = Change::Leave { node: NodeId(3), is_lost: false };
@@ -358,7 +358,7 @@ mod tests {
             assert_eq!(racks.len(), 3);
         }
         let loads = loads(&state, GroupId(0));
-        assert!(loads[&7] >= 20, "the third of a rack's share: {loads:?}");
+        assert!(loads[&7] >= 20, "expected about a third of a rack's share: {loads:?}");
     }
 
     #[test]
@@ -368,8 +368,8 @@ mod tests {
         assert_eq!(state.next_moves(16, |node| node != NodeId(4)), None);
         let change = state.next_moves(16, |_| true).unwrap();
         read(&mut state, &change);
-        assert_eq!(state.next_moves(16, |_| true), None, "so many at a time");
-        // It goes before it has taken anything over: whoever keeps the partitions keeps them.
+        assert_eq!(state.next_moves(16, |_| true), None, "the limit on concurrent moves is reached");
+        // The target is lost before any move completes, so the partitions stay with their replicas.
         read(&mut state, &Change::Leave { node: NodeId(4), is_lost: true });
         settle(&mut state);
         assert_eq!((state.names(NodeId(4)), loads(&state, GroupId(0)).len()), (false, 3));

@@ -1,16 +1,16 @@
-//! The homes of a partition as a chain: who hands updates on to whom, and how members come and go.
+//! Chain membership: interprets a partition's replicas as a chain, and applies the steps that add and remove members.
 //!
-//! A bucket brigade. Whoever faints is left out, and the others close up; whoever comes back stands at the end, and counts once
-//! nothing is missing there. So the order of those who serve never changes: whoever stands before another holds all that the
-//! other holds.
+//! A failed member is excluded and its neighbours are linked. A returning member joins at the tail, and serves once it
+//! has caught up. The relative order of the serving members thus never changes, and a successor's history is always a
+//! prefix of its predecessor's.
 //!
-//! | the homes say | means |
+//! | replica state | meaning |
 //! |---|---|
-//! | counted, among the old ones | serves: it holds every update that was acknowledged |
-//! | counted, among the new ones alone | joins: every update waits for it, though it lacks older ones |
-//! | not counted | is out |
+//! | `counted`, in the old set | serving: it has every acknowledged update |
+//! | `counted`, only in the new set | joining: every update waits for it, but it lacks older ones |
+//! | not `counted` | excluded |
 //!
-//! One that is out has another replica life than before, so that nobody takes it for what it was.
+//! An excluded replica gets a new generation, so that it is never mistaken for the earlier copy.
 //!
 //! Source: van Renesse and Schneider, *Chain Replication* (OSDI 2004), section 3.
 
@@ -23,36 +23,36 @@ use serde::{Deserialize, Serialize};
 /// The members of a chain, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainMembers {
-    /// Those who serve: the first is the head.
+    /// The serving members; the first is the head.
     pub serving: Vec<NodeId>,
-    /// Who joins, behind all others.
+    /// The joining member, which follows all serving ones.
     pub joins: Option<NodeId>,
 }
 
 impl ChainMembers {
-    /// All who have to hold an update.
+    /// Returns all members that must store an update, in chain order.
     pub fn all(&self) -> impl DoubleEndedIterator<Item = NodeId> + '_ {
         self.serving.iter().copied().chain(self.joins)
     }
 
-    /// Who orders updates; nobody where too much was lost.
+    /// Returns the head, or `None` if no in-sync replica is left.
     pub fn head(&self) -> Option<NodeId> {
         self.serving.first().copied()
     }
 
-    /// Whom a member hands updates on to.
+    /// Returns the member that `node` forwards updates to.
     pub fn behind(&self, node: NodeId) -> Option<NodeId> {
         self.all().skip_while(|member| *member != node).nth(1)
     }
 
-    /// From whom a member has them.
+    /// Returns the member that `node` receives updates from.
     pub fn before(&self, node: NodeId) -> Option<NodeId> {
         self.all().rev().skip_while(|member| *member != node).nth(1)
     }
 }
 
 impl Replicas<'_> {
-    /// The homes as a chain.
+    /// Returns the replicas as a chain.
     pub fn chain(self) -> ChainMembers {
         let serving: Vec<NodeId> = self.old_homes().filter(|home| home.counted).map(|home| home.node).collect();
         let joins = self.new_homes().find(|home| home.counted && !serving.contains(&home.node));
@@ -61,7 +61,7 @@ impl Replicas<'_> {
 }
 
 impl ClusterState {
-    /// Members of chains that would serve no longer after a change, or as another life.
+    /// Returns the serving chain members that a change would exclude or replace with a new incarnation.
     pub(crate) fn left_out(&self, change: &Change) -> BTreeSet<NodeId> {
         let serves = |node: NodeId| {
             let chains = self.places().filter(|(group, _)| self.is_chain(*group));
@@ -92,14 +92,15 @@ impl ClusterState {
     }
 }
 
-/// What becomes of a chain by a step.
+/// Applies a step to the configuration of a chain partition.
 pub(super) fn stepped(mut config: PartitionConfig, epoch: Epoch, step: &Step) -> Result<PartitionConfig, ChangeError> {
     let (partition, stage) = (config.partition, config.stage());
     let serves = |config: &PartitionConfig, node| config.old.iter().any(|home| home.node == node && home.counted);
     config.epoch = epoch;
     match (step, stage) {
         (Step::WriteBoth { homes }, Stage::Settled) => {
-            // Somebody new, or who is out and stands last.
+            // The joiner is the new replica if there is one, and otherwise the last in the list, which must be
+            // excluded.
             let is_new = |node: &NodeId| config.old.iter().all(|home| home.node != *node);
             let joins = homes.iter().find(|node| is_new(node)).or(homes.last()).copied();
             let joins = joins.filter(|node| !serves(&config, *node)).ok_or(ChangeError::Homes { partition })?;
@@ -129,7 +130,7 @@ pub(super) fn stepped(mut config: PartitionConfig, epoch: Epoch, step: &Step) ->
             }
             config.new.clear();
         }
-        // That of an operator who accepts that updates may be gone: nobody serves any more.
+        // An operator accepts data loss: no replica is serving.
         (Step::Count { node, life }, Stage::Settled) if config.old.iter().all(|home| !home.counted) => {
             let copy = config.old.iter_mut().find(|home| home.node == *node && home.life == *life);
             copy.ok_or(ChangeError::NoSuchCopy { node: *node, life: *life })?.counted = true;
@@ -166,10 +167,10 @@ mod tests {
             (Step::Abort, (vec_of(&[2, 3]), None)),
             (Step::WriteBoth { homes: nodes(&[3, 2, 1]) }, (vec_of(&[2, 3]), Some(1))),
             (Step::UseNew, (vec_of(&[2, 3, 1]), None)),
-            // A move: somebody else in the place of the second.
+            // A move: node 4 replaces the second member.
             (Step::WriteBoth { homes: nodes(&[2, 4, 1]) }, (vec_of(&[2, 3, 1]), Some(4))),
             (Step::UseNew, (vec_of(&[2, 1, 4]), None)),
-            // Who fails while another joins ends that.
+            // Excluding a member aborts a join in progress.
             (Step::Out { node: NodeId(2) }, (vec_of(&[1, 4]), None)),
             (Step::WriteBoth { homes: nodes(&[1, 4, 2]) }, (vec_of(&[1, 4]), Some(2))),
             (Step::Out { node: NodeId(1) }, (vec_of(&[4]), None)),

@@ -1,7 +1,7 @@
-//! Changes of the cluster: what a committed entry can say, and which rows follow from it.
+//! Configuration changes: the commands in the Raft log, and the metadata rows that they produce.
 //!
-//! Deterministic everywhere: whoever has the same state and reads the same change gets the same rows. A change that does
-//! not fit the state is an entry like any other, and changes nothing but the epoch.
+//! Applying a change is deterministic: the same state and the same change yield the same rows on every node. An invalid
+//! change still occupies its log entry, and advances only the epoch.
 
 use super::chain;
 use super::{ClusterRow, ClusterState, Home, Life, MemberRow, MemberStage, PartitionConfig, Stage, Voter, Voters};
@@ -13,150 +13,151 @@ use alloc::vec::Vec;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What one committed entry changes.
+/// The command in a Raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Nothing: an entry all the same.
+    /// A no-op entry.
     Nothing,
-    /// A node is let in, for the first time or in a new life. It is home of nothing new; the copies it had are lost, and
-    /// the new ones do not count until a step says so.
+    /// Admits a node, for the first time or with a new incarnation. It is assigned no new partitions. Any replicas that
+    /// it had are considered lost, and stay out of sync until a [`Step::Count`].
     Admit {
-        /// Who, and in which failure domains.
+        /// The member's id and failure domains.
         member: Member,
-        /// Where it listens for its peers, as the host writes addresses; empty where the host's configuration knows.
+        /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
         address: String,
-        /// The life that it asked to be let in with.
+        /// The incarnation that requested admission.
         incarnation: Incarnation,
     },
-    /// A member that is home of nothing leaves.
+    /// Removes a member that holds no replicas.
     Remove {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Steps of partitions: all of them, or none.
+    /// Applies steps to partitions, all or nothing.
     Partitions(Vec<PartitionChange>),
-    /// These vote from now on: one more than before, or one fewer. In order of their numbers.
+    /// Sets the Raft voters, sorted by id. Exactly one voter must be added or removed.
     Voters(Vec<Voter>),
-    /// A member is to leave: others take over all that it keeps, and then it is removed.
+    /// Starts removing a member: other nodes take over its replicas, and then it is removed.
     Leave {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// It will not come back: its copies are lost, and nobody waits for what it could give.
+        /// Whether the member will never come back. If so, its replicas are considered lost and no node waits for its
+        /// data.
         is_lost: bool,
     },
-    /// Most voters are gone for good: only this one votes from now on, until it has chosen others. Nobody decides that: the node
-    /// says so itself, on its operator's word.
+    /// Makes this node the only voter, until it adds others, after a majority of the voters has been lost permanently.
+    /// This bypasses consensus: the node issues it on an operator's command.
     Alone(Voter),
 }
 
-/// What happens to one partition.
+/// A step for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
-    /// Which group of keyspaces.
+    /// The partition's placement group.
     pub group: GroupId,
-    /// Which partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// What.
+    /// The step to apply.
     pub step: Step,
 }
 
-/// One step of a partition.
+/// A change to the replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// It begins to move: from now on both sets of homes are asked, and both are needed.
+    /// Starts a move. Requests now go to both the old and the new replica set, and need a quorum in each.
     WriteBoth {
-        /// The homes that it moves to, in order of preference: as many as it has, distinct, members.
+        /// The new replica set in order of preference: distinct members, as many as in the old set.
         homes: Vec<NodeId>,
     },
-    /// The move is complete: the new homes are the homes.
+    /// Completes the move: the new replica set replaces the old one.
     UseNew,
-    /// The move is given up: the old homes stay.
+    /// Aborts the move: the old replica set stays.
     Abort,
-    /// A copy has caught up: from now on it counts.
+    /// Marks a replica that has caught up as in sync.
     Count {
-        /// Whose.
+        /// The replica's node.
         node: NodeId,
-        /// Which copy: one that was lost meanwhile has another life.
+        /// The replica's generation. A copy that was lost in the meantime has a different one.
         life: Epoch,
     },
-    /// A member of a chain does not answer, or a home has lost some of its copy: the others go on without it. What it holds counts no
-    /// more.
+    /// Marks a replica as out of sync, so that the others continue without it. Used for an unresponsive chain member,
+    /// and for a replica that has lost data.
     Out {
-        /// Who.
+        /// The replica's node.
         node: NodeId,
     },
 }
 
-/// Why a change does not fit. It changed nothing but the epoch.
+/// The reason why a change is invalid. It advanced the epoch and had no other effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeError {
-    /// There are as many members as there may be.
+    /// The cluster already has the maximum number of members.
     TooManyMembers,
-    /// That life was admitted already.
+    /// This incarnation has already been admitted.
     AdmittedBefore,
-    /// It names a node that is no member.
+    /// The change names a node that is not a member.
     NotAMember {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// It is leaving already.
+    /// The member is already leaving.
     Leaving {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Too few would be left to keep as many copies as were promised.
+    /// Too few members would remain for the configured replica counts.
     TooFewMembers,
-    /// A member that keeps partitions cannot go.
+    /// The member still holds replicas and cannot be removed.
     StillAHome {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// There is no such partition, or the entry names it twice.
+    /// The partition does not exist, or appears twice in the change.
     Partition {
-        /// Which group.
+        /// The placement group.
         group: GroupId,
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The step does not fit where the partition stands.
+    /// The step is not allowed in the partition's current stage.
     Stage {
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
-        /// Where it stands.
+        /// The current stage.
         stage: Stage,
     },
-    /// The homes are not as many as the partition has, not distinct, or those that it has.
+    /// The new replica set has the wrong size, contains duplicates, or equals the current one.
     Homes {
-        /// Which partition.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The copy that is to count is not there any more.
+    /// The replica that the step refers to no longer exists.
     NoSuchCopy {
-        /// Whose.
+        /// The replica's node.
         node: NodeId,
-        /// Its life.
+        /// The replica generation.
         life: Epoch,
     },
-    /// No other copy counts.
+    /// No other replica is in sync.
     LastCopy {
-        /// Of which partition.
+        /// The partition.
         partition: PartitionId,
     },
-    /// What it is about has changed since it was proposed.
+    /// The member, partition or voter set has changed since the change was proposed.
     Stale,
-    /// Not one more voter than before and not one fewer, or not members in their present lives.
+    /// The change does not add or remove exactly one voter, or a new voter is not the current incarnation of a member.
     Voters,
 }
 
 impl ClusterState {
-    /// The rows that follow from the change of this name, the one that says how far was read last; and, when the change
-    /// does not fit, why it changes nothing else. Whoever proposed it had read the changes up to `known`: a word that came late
-    /// must not undo what was decided since.
+    /// Returns the rows that the change at `entry` produces, ending with the applied index. If the change is invalid,
+    /// that is the only row, and the error is returned too. `known` is the last epoch that the proposer had applied; it
+    /// prevents a delayed proposal from undoing later changes.
     ///
     /// # Panics
-    /// When it is not the next epoch: whoever reads changes reads them in order.
+    /// If `entry` is not at the next epoch. Changes must be applied in order.
     pub fn rows_of(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>) {
-        assert!(entry.epoch == self.epoch().next(), "changes are read in order, without gaps");
+        assert!(entry.epoch == self.epoch().next(), "changes must be applied in order, without gaps");
         let changed =
             if self.is_stale(known, change) { Err(ChangeError::Stale) } else { self.changed(entry.epoch, change) };
         let (mut rows, error) = match changed {
@@ -167,7 +168,7 @@ impl ClusterState {
         (rows, error)
     }
 
-    /// Whether something that a change is about has changed since an epoch.
+    /// Returns whether the subject of a change has been modified after epoch `known`.
     fn is_stale(&self, known: Epoch, change: &Change) -> bool {
         let is_later = |node| self.life(node).is_some_and(|life| life.admitted > known);
         match change {
@@ -227,11 +228,11 @@ impl ClusterState {
         Ok(self.lost_copies(epoch, node).chain(replaced).chain([ClusterRow::Member(row)]).collect())
     }
 
-    /// Whatever copies a member had are lost: new ones take their place, and do not count yet.
+    /// Marks all of a member's replicas as lost: each starts a new generation, out of sync.
     fn lost_copies(&self, epoch: Epoch, node: NodeId) -> impl Iterator<Item = ClusterRow> + '_ {
         self.kept_by(node).map(move |mut config| {
             config.epoch = epoch;
-            // A chain would neither wait for the new copy nor let anybody else in.
+            // Abort the node's join, or the chain would neither wait for the new copy nor admit another member.
             if self.is_chain(config.group) && config.replicas().chain().joins == Some(node) {
                 config.new.clear();
             }
@@ -244,7 +245,7 @@ impl ClusterState {
         if !self.names(node) {
             return Err(ChangeError::NotAMember { node });
         }
-        // One that was to hand over what it keeps may turn out not to come back.
+        // A leaving member can still be declared lost.
         if self.is_leaving(node) && (self.is_lost(node) || !is_lost) {
             return Err(ChangeError::Leaving { node });
         }
@@ -265,15 +266,15 @@ impl ClusterState {
         Ok(lost.into_iter().flatten().chain([row]).collect())
     }
 
-    /// The row of a member that is about to stand there.
+    /// Returns a member's row with its stage set to `stage`.
     fn row_of(&self, node: NodeId, stage: MemberStage) -> MemberRow {
         let founder = || self.founding().members().iter().find(|member| member.id == node);
         match self.member_row(node) {
             Some(row) => MemberRow { stage, ..row.clone() },
             None => MemberRow {
-                member: founder().expect("a member without a row is a founder").clone(),
+                member: founder().expect("a member without a row is a bootstrap member").clone(),
                 address: String::new(),
-                // A founder drew its own life, which no change names: any later one beats it.
+                // No change records a bootstrap member's incarnation. This placeholder sorts before any later one.
                 life: Life { admitted: Self::FOUNDED, incarnation: Incarnation(0) },
                 stage,
             },
@@ -345,7 +346,7 @@ impl ClusterState {
         Ok(config)
     }
 
-    /// The partitions that a node is a home of, on either side of a move.
+    /// Returns the partitions that a node is a replica of, on either side of a move.
     fn kept_by(&self, node: NodeId) -> impl Iterator<Item = PartitionConfig> + '_ {
         let all = self.groups().flat_map(|(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at))));
         all.map(|(group, partition)| (group, partition, self.settled_by_changes(group, partition)))
@@ -357,23 +358,33 @@ impl ClusterState {
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooManyMembers => write!(f, "a cluster has at most {} members", Founding::MEMBERS_LIMIT),
-            Self::AdmittedBefore => f.write_str("that life was admitted before"),
-            Self::NotAMember { node } => write!(f, "{node} is no member"),
-            Self::Leaving { node } => write!(f, "{node} is leaving already"),
-            Self::TooFewMembers => f.write_str("too few members would be left to keep all copies"),
-            Self::StillAHome { node } => write!(f, "{node} still keeps partitions"),
+            Self::TooManyMembers => write!(f, "a cluster can have at most {} members", Founding::MEMBERS_LIMIT),
+            Self::AdmittedBefore => f.write_str("this incarnation has already been admitted"),
+            Self::NotAMember { node } => write!(f, "{node} is not a member"),
+            Self::Leaving { node } => write!(f, "{node} is already leaving"),
+            Self::TooFewMembers => f.write_str("too few members would remain for the configured number of replicas"),
+            Self::StillAHome { node } => write!(f, "{node} still holds replicas"),
             Self::Partition { group, partition } => {
-                write!(f, "{partition} of {group} does not exist, or is named twice")
+                write!(f, "partition {partition} of group {group} does not exist or appears twice in the change")
             }
-            Self::Stage { partition, stage } => write!(f, "{partition} is {stage:?}: the step does not fit"),
+            Self::Stage { partition, stage } => {
+                write!(f, "the step is not allowed while partition {partition} is in stage {stage:?}")
+            }
             Self::Homes { partition } => {
-                write!(f, "the new homes of {partition} are not as many as it has, not distinct, or those it has")
+                write!(
+                    f,
+                    "the new replica set of partition {partition} has the wrong size, contains duplicates or is \
+                     unchanged"
+                )
             }
-            Self::LastCopy { partition } => write!(f, "no other copy of {partition} counts"),
-            Self::Stale => f.write_str("what it is about has changed since it was proposed"),
-            Self::Voters => write!(f, "voters change one at a time, and are 1 to {} members", Voters::LIMIT),
-            Self::NoSuchCopy { node, life } => write!(f, "{node} has no copy of life {life} any more"),
+            Self::LastCopy { partition } => write!(f, "no other replica of partition {partition} is in sync"),
+            Self::Stale => f.write_str("the change is stale: its subject was modified after it was proposed"),
+            Self::Voters => write!(
+                f,
+                "a change must add or remove exactly one voter, and the voters must be 1 to {} current members",
+                Voters::LIMIT
+            ),
+            Self::NoSuchCopy { node, life } => write!(f, "{node} no longer has a replica of generation {life}"),
         }
     }
 }

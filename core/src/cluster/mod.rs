@@ -1,19 +1,20 @@
-//! What the cluster is: its members, its groups of keyspaces, and who keeps each partition. A value.
+//! Cluster metadata: the members, the placement groups and the replicas of each partition.
 //!
-//! A land register. The founding record is its first page, and every later page is one committed [`Change`], numbered
-//! by its [`Epoch`]: whoever has read the same pages knows the same owners. [`ClusterState`] is a pure function of the
-//! founding record and of the changes up to [`ClusterState::epoch`]; nothing else in a node knows members or homes.
+//! [`ClusterState`] is a pure function of the bootstrap configuration and the committed [`Change`]s up to
+//! [`ClusterState::epoch`]. Each change is numbered by its [`Epoch`], so nodes that have applied the same changes have
+//! the same metadata. It is a node's only source of membership and placement.
 //!
-//! A change becomes *rows* ([`ClusterState::rows_of`]), and rows are all that is ever written, sent or learned: one for
-//! each partition that changes, one for each member, one for how far the changes were read. The row of a partition is
-//! self-contained and the highest epoch wins ([`ClusterState::replicas`]), so a node may know one partition at 900 and
-//! another at 850, and may learn a partition's row from a peer long before it has read the change itself. What the next
-//! change starts from is what the changes before it say, never what a peer told. Members need the changes in order.
+//! Applying a change yields *rows* ([`ClusterState::rows_of`]): one per changed partition, one per changed member, and
+//! one for the applied index. Only rows are stored, sent and learned. A partition's row is self-contained and the
+//! highest epoch wins ([`ClusterState::replicas`]). A node may therefore know one partition at epoch 900 and another at
+//! 850, and may learn a partition's row from a peer long before it applies the change itself. A change is always
+//! computed from the result of the earlier changes, never from rows learned from peers. Member rows require the changes
+//! to be applied in order.
 //!
-//! State: the founding record and what is reckoned from it once, shared by clones; and the rows so far.
+//! State: the bootstrap configuration and the values derived from it, shared between clones; and the rows so far.
 //!
-//! Source: one log of configurations, gossip for liveness only, follows van Renesse & Schneider, *Chain Replication*
-//! (OSDI 2004), section 3, and the epochs per partition are those of Scylla's tablets.
+//! Sources: a single configuration log, with gossip only for liveness, follows van Renesse and Schneider, *Chain
+//! Replication* (OSDI 2004), section 3. Per-partition epochs follow Scylla's tablets.
 
 mod balance;
 mod chain;
@@ -42,81 +43,83 @@ use bytes::Bytes;
 use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
-/// See the module's page. Clones share what neither has changed.
+/// The cluster metadata at one epoch. Clones share their data until it is modified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     base: Shared<Base>,
     rows: Shared<ClusterRows>,
 }
 
-/// What follows from the founding record alone.
+/// Values derived from the bootstrap configuration alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Base {
     founding: Founding,
-    /// In order of their numbers, which follow the numbers of copies: most copies first.
+    /// The placement groups by id. Ids are assigned in descending order of replica count.
     groups: Vec<Group>,
-    /// The group of each keyspace, in the order of the founding record: every message asks.
+    /// The group of each keyspace, in the order of the bootstrap configuration. Cached because every message needs it.
     groups_of: Vec<GroupId>,
-    /// Whether its members are in different regions.
+    /// Whether the members span more than one region.
     has_regions: bool,
     voters: Voters,
 }
 
-/// Keyspaces that keep the same number of copies in the same regions share their homes: a partition of a group is what moves.
-/// Chains share them with chains alone, since theirs come and go otherwise.
+/// A placement group: keyspaces with the same replica counts in the same regions. They share their replica sets, and a
+/// partition of a group is the unit that moves. Chain keyspaces are grouped only with each other, because their
+/// replicas join and leave by different rules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Group {
-    /// N: copies of each partition.
+    /// N: replicas per partition.
     n: u8,
     is_chain: bool,
-    /// Whose they are at the founding.
+    /// The replica placement at bootstrap.
     placement: Placement,
 }
 
-/// What has changed since the founding: what a node makes durable, row by row.
+/// The metadata that has changed since bootstrap. A node persists it row by row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRows {
-    /// Every change up to this one was read; 0 stands for the founding, which is epoch 1.
+    /// The last applied change. Epoch 0 stands for the bootstrap state, which is epoch 1.
     read: EntryId,
-    /// Absent while the founders' choice stands.
+    /// The Raft voters; `None` while they are still the bootstrap voters.
     voters: Option<Voters>,
     members: BTreeMap<NodeId, MemberRow>,
-    /// Lives that were let in, and replaced since: one for each time that an operator had to.
+    /// Incarnations that were admitted and later replaced: one entry per replacement by an operator.
     replaced: BTreeSet<(NodeId, Incarnation)>,
-    /// As the changes up to `epoch` left them: what the next change starts from, on every node alike.
+    /// Partition configurations as of the applied changes. They are the input to the next change, and identical on
+    /// every node at this epoch.
     partitions: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
-    /// Told by peers, ahead of the changes that this node has read.
+    /// Partition configurations learned from peers, ahead of the applied changes.
     learned: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
 }
 
-/// A member as the changes since the founding left it.
+/// A member whose state has changed since bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
-    /// Who, and in which failure domains.
+    /// The member's id and failure domains.
     pub member: Member,
-    /// Where it listens for its peers, as the host writes addresses; empty where the host's configuration knows.
+    /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
     pub address: String,
-    /// The life that was admitted last, and the epoch that admitted it.
+    /// The most recently admitted incarnation, and the epoch that admitted it.
     pub life: Life,
-    /// Whether it is a member now.
+    /// The member's lifecycle stage.
     pub stage: MemberStage,
 }
 
-/// Where a node stands between coming and going.
+/// The lifecycle stage of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStage {
-    /// It is no member any more. Its row stays, so that its lives stay refused.
+    /// No longer a member. The row is kept so that its incarnations are still rejected.
     Left,
-    /// It is a member.
+    /// An active member.
     Here,
-    /// It is one until others have taken over all that it keeps; it says itself when that is so.
+    /// Still a member until other nodes have taken over all its data. It then proposes its own removal.
     Leaving,
-    /// It leaves and will not come back: nobody waits for what it could give, or say.
+    /// Leaving and never coming back. No node waits for its data or its replies.
     Lost,
 }
 
 impl MemberRow {
-    /// Later rows of one life say that it goes.
+    /// Returns the key that orders a member's rows: by incarnation, then by progress toward removal.
     fn order(&self) -> (Life, u8) {
         let stage = match self.stage {
             MemberStage::Here => 0,
@@ -127,64 +130,65 @@ impl MemberRow {
         (self.life, stage)
     }
 
-    /// Whether the node is a member, though perhaps a leaving one.
+    /// Returns whether the node is a member, even a leaving one.
     pub fn is_member(&self) -> bool {
         self.stage != MemberStage::Left
     }
 }
 
-/// One life of a member: lives compare by the epoch that admitted them.
+/// An admitted incarnation of a member. Ordered by the epoch of admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Life {
-    /// The change that admitted it.
+    /// The epoch of the change that admitted it.
     pub admitted: Epoch,
-    /// The number it drew.
+    /// The incarnation's random id.
     pub incarnation: Incarnation,
 }
 
-/// A change in the order of all changes, decided or not.
+/// A Raft log entry, committed or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// In which it was written.
+    /// The term in which it was appended.
     pub term: Term,
-    /// Up to which change its proposer had read.
+    /// The last epoch that its proposer had applied.
     pub known: Epoch,
-    /// What it changes.
+    /// The change.
     pub change: Change,
 }
 
 impl Entry {
-    /// Bytes that it takes on a disk.
+    /// Returns the entry's size on disk in bytes.
     pub(crate) fn bytes(&self) -> usize {
         crate::types::codec::size(self)
     }
 }
 
-/// Where a key belongs.
+/// The keyspace and partition of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// What is promised of it.
+    /// The key's keyspace.
     pub keyspace: &'a Keyspace,
-    /// With whom it shares its homes.
+    /// The keyspace's placement group.
     pub group: GroupId,
-    /// Which partition of that group.
+    /// The partition within that group.
     pub partition: PartitionId,
 }
 
-/// One row of [`ClusterRows`]: the unit that is made durable and learned.
+/// One row of [`ClusterRows`]: the unit in which metadata is persisted and transferred.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterRow {
-    /// Who keeps a partition, from which epoch on.
+    /// A partition's replicas, and the epoch from which they apply.
     Partition(PartitionConfig),
-    /// The same, as a peer told it, ahead of the change that says so.
+    /// A partition's configuration learned from a peer, ahead of the change that produces it.
     Learned(PartitionConfig),
-    /// A member that came, came back or left.
+    /// A member that joined, rejoined or left.
     Member(MemberRow),
-    /// Every change up to this one was read.
+    /// The last applied change.
     Read(EntryId),
-    /// Who votes on changes.
+    /// The Raft voter set.
     Voters(Voters),
-    /// A life that was let in, and whose place another one has got: a copy of its disk may still ask, and is never let in again.
+    /// An incarnation that was admitted and later replaced. A copy of its disk may still request admission, and is
+    /// always rejected.
     Replaced(NodeId, Incarnation),
 }
 
@@ -193,7 +197,7 @@ fn place_number(config: &PartitionConfig) -> u32 {
 }
 
 impl ClusterRow {
-    /// What it is about, as the name of its row on disk: a later one about the same stands there instead.
+    /// Returns the row's key on disk. A later row about the same subject overwrites it.
     pub(crate) fn name(&self) -> Bytes {
         let (kind, number) = match self {
             Self::Partition(config) => (&b"partition"[..], place_number(config)),
@@ -209,7 +213,7 @@ impl ClusterRow {
         }
     }
 
-    /// Whether it says more than another about the same.
+    /// Returns whether this row supersedes another about the same subject.
     pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Partition(held), Self::Partition(came)) | (Self::Learned(held), Self::Learned(came)) => {
@@ -224,7 +228,7 @@ impl ClusterRow {
 }
 
 impl ClusterRows {
-    /// Takes a row in. An older one than what is known changes nothing.
+    /// Merges a row. A row older than the current one is ignored.
     pub fn learn(&mut self, row: ClusterRow) {
         match row {
             ClusterRow::Read(read) => {
@@ -263,8 +267,8 @@ impl ClusterRows {
         }
     }
 
-    /// All rows but what peers told ahead of the changes: whoever takes them in knows what these changes have made of the
-    /// cluster without reading them. How far they were read comes last.
+    /// Returns a snapshot: all rows except those learned from peers. Merging them reproduces the metadata without
+    /// replaying the changes. The applied index comes last.
     pub fn all(&self) -> impl Iterator<Item = ClusterRow> + '_ {
         let members = self.members.values().cloned().map(ClusterRow::Member);
         let partitions = self.partitions.values().cloned().map(ClusterRow::Partition);
@@ -273,7 +277,7 @@ impl ClusterRows {
         members.chain(replaced).chain(partitions).chain(voters).chain([ClusterRow::Read(self.read)])
     }
 
-    /// What is known of a partition, if a change has touched it.
+    /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
     fn newest(&self, group: GroupId, partition: PartitionId) -> Option<&PartitionConfig> {
         let at = (group, partition);
         let learned = if self.learned.is_empty() { None } else { self.learned.get(&at) };
@@ -282,22 +286,22 @@ impl ClusterRows {
 }
 
 impl ClusterState {
-    /// The epoch of the founding record.
+    /// The epoch of the bootstrap configuration.
     pub const FOUNDED: Epoch = Epoch(1);
 
-    /// A cluster as it was founded.
+    /// Returns the metadata of a newly bootstrapped cluster.
     pub fn founded(founding: Founding) -> Self {
         Self::recover(founding, Shared::default())
     }
 
-    /// A cluster as its founding record and the rows since then left it.
+    /// Rebuilds the metadata from the bootstrap configuration and the persisted rows.
     pub fn recover(founding: Founding, rows: Shared<ClusterRows>) -> Self {
         let is_chain = |keyspace: &Keyspace| keyspace.rules().versions == Versions::Head;
         let shares = |keyspace: &Keyspace| (Reverse(keyspace.n), keyspace.regions.clone(), is_chain(keyspace));
         let mut copies: Vec<_> = founding.keyspaces().iter().map(shares).collect();
         copies.sort_unstable();
         copies.dedup();
-        let at = |keyspace: &Keyspace| copies.binary_search(&shares(keyspace)).expect("seen just now");
+        let at = |keyspace: &Keyspace| copies.binary_search(&shares(keyspace)).expect("every keyspace has a group");
         let groups_of = founding.keyspaces().iter().map(|keyspace| GroupId(at(keyspace) as u8)).collect();
         let (members, partitions) = (founding.members(), founding.partitions());
         let group = |(Reverse(n), regions, is_chain): &(Reverse<u8>, _, _)| Group {
@@ -311,7 +315,7 @@ impl ClusterState {
         Self { base: Shared::new(Base { founding, groups, groups_of, has_regions, voters }), rows }
     }
 
-    /// See [`crate::config::Config::epochs_from`].
+    /// Starts epochs and terms at an offset; see `Config::epochs_from`.
     pub(crate) fn age(&mut self, terms: u64) {
         let read = EntryId { term: Term(terms), epoch: Epoch(Self::FOUNDED.0 + terms) };
         if self.epoch() < read.epoch {
@@ -319,22 +323,22 @@ impl ClusterState {
         }
     }
 
-    /// Who founded whom: what peers compare, and what never changes.
+    /// Returns the bootstrap configuration, which never changes and which peers compare.
     pub fn founding(&self) -> &Founding {
         &self.base.founding
     }
 
-    /// Every change up to here was read.
+    /// Returns the epoch of the last applied change.
     pub fn epoch(&self) -> Epoch {
         self.rows.read.epoch.max(Self::FOUNDED)
     }
 
-    /// The last change that was read.
+    /// Returns the id of the last applied change.
     pub fn last_read(&self) -> EntryId {
         EntryId { epoch: self.epoch(), ..self.rows.read }
     }
 
-    /// The same without what peers told ahead of the changes: equal wherever as many were read.
+    /// Returns a copy without the rows learned from peers. It is equal on all nodes at the same epoch.
     pub fn settled(&self) -> Self {
         let mut settled = self.clone();
         if !self.rows.learned.is_empty() {
@@ -343,17 +347,17 @@ impl ClusterState {
         settled
     }
 
-    /// What has changed since the founding.
+    /// Returns the metadata that has changed since bootstrap.
     pub fn rows(&self) -> &Shared<ClusterRows> {
         &self.rows
     }
 
-    /// Takes a row in; see [`ClusterRows::learn`].
+    /// Merges a row; see [`ClusterRows::learn`].
     pub fn learn(&mut self, row: ClusterRow) {
         self.rows.change().learn(row);
     }
 
-    /// Whether a node is a member now.
+    /// Returns whether a node is currently a member.
     pub fn names(&self, node: NodeId) -> bool {
         match self.rows.members.get(&node) {
             Some(row) => row.is_member(),
@@ -361,7 +365,7 @@ impl ClusterState {
         }
     }
 
-    /// All members, in order of their numbers.
+    /// Returns all members, sorted by id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         let founders = self.base.founding.members().iter();
         let founders = founders.filter(|founder| !self.rows.members.contains_key(&founder.id));
@@ -369,9 +373,10 @@ impl ClusterState {
         merged(founders, later)
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn members_len(&self) -> usize {
-        // Asked after every input. A founder that has a row counts by that.
+        // Called after every input, so it visits only the rows. A bootstrap member that has a row is counted by that
+        // row.
         let founding = &self.base.founding;
         let count = |count: usize, (node, row): (&NodeId, &MemberRow)| {
             count + usize::from(row.is_member()) - usize::from(founding.names(*node))
@@ -379,115 +384,117 @@ impl ClusterState {
         self.rows.members.iter().fold(founding.members().len(), count)
     }
 
-    /// What the changes say of a member; `None` for a founder in its first life.
+    /// Returns a member's row, or `None` for a bootstrap member that no change has affected.
     pub fn member_row(&self, node: NodeId) -> Option<&MemberRow> {
         self.rows.members.get(&node)
     }
 
-    /// The life of a member that a change has admitted; `None` where its founding life was the last.
+    /// Returns the incarnation of a member that a change last admitted, or `None` if it still has its bootstrap
+    /// incarnation.
     pub fn life(&self, node: NodeId) -> Option<Life> {
         self.rows.members.get(&node).map(|row| row.life).filter(|life| life.admitted > Self::FOUNDED)
     }
 
-    /// Whether a change has admitted this life of a node, be it the present one or one that was replaced since.
+    /// Returns whether a change has admitted this incarnation of a node, even if it has since been replaced.
     pub fn was_admitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.life(node).is_some_and(|life| life.incarnation == incarnation) || self.was_replaced(node, incarnation)
     }
 
-    /// Whether a change has admitted this life of a node, and a later change another one.
+    /// Returns whether this incarnation of a node was admitted and later replaced.
     pub(crate) fn was_replaced(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.rows.replaced.contains(&(node, incarnation))
     }
 
-    /// Whether a member is to leave.
+    /// Returns whether a member is being removed.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.member_row(node).is_some_and(|row| matches!(row.stage, MemberStage::Leaving | MemberStage::Lost))
     }
 
-    /// Whether a member leaves that will not come back.
+    /// Returns whether a member is being removed and will not come back.
     pub fn is_lost(&self, node: NodeId) -> bool {
         self.member_row(node).is_some_and(|row| row.stage == MemberStage::Lost)
     }
 
-    /// Whether a member that leaves has neither copies nor a vote any more: a voter that has gone counts in every majority.
+    /// Returns whether a leaving member is no longer a replica or a voter. A departed voter would still count in every
+    /// Raft majority.
     pub fn has_handed_over(&self, node: NodeId) -> bool {
         let votes = || self.voters().iter().any(|voter| voter.node == node);
         self.is_leaving(node) && !self.is_home(node) && !votes()
     }
 
-    /// The keyspaces, longest prefix first.
+    /// Returns the keyspaces, longest prefix first.
     pub fn keyspaces(&self) -> &[Keyspace] {
         self.base.founding.keyspaces()
     }
 
-    /// The keyspace of a key, or `None` when no prefix matches.
+    /// Returns the keyspace of a key, or `None` if no prefix matches.
     pub fn keyspace(&self, key: &Key) -> Option<&Keyspace> {
         self.base.founding.keyspace(key.bytes())
     }
 
-    /// Q: how many partitions the slot space is cut into.
+    /// Returns Q, the number of partitions that the slot space is divided into.
     pub fn partitions(&self) -> u16 {
         self.base.founding.partitions()
     }
 
-    /// The groups, in order of their numbers, each with its number of copies.
+    /// Returns the placement groups in id order, each with its replica count.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, u8)> + '_ {
         self.base.groups.iter().enumerate().map(|(at, group)| (GroupId(at as u8), group.n))
     }
 
-    /// Whether the homes of a group's partitions are chains.
+    /// Returns whether a group uses chain replication.
     pub fn is_chain(&self, group: GroupId) -> bool {
         self.base.groups[usize::from(group.0)].is_chain
     }
 
-    /// Whether the homes of any are.
+    /// Returns whether any group uses chain replication.
     pub fn has_chains(&self) -> bool {
         self.base.groups.iter().any(|group| group.is_chain)
     }
 
-    /// Whether no change was ever read, nor told by a peer.
+    /// Returns whether no change has been applied or learned from a peer since bootstrap.
     pub fn is_as_founded(&self) -> bool {
         *self.rows == ClusterRows::default()
     }
 
-    /// The keyspaces whose keys a group keeps.
+    /// Returns the keyspaces of a group.
     pub fn keyspaces_of(&self, group: GroupId) -> impl Iterator<Item = &Keyspace> {
         let of_group = self.keyspaces().iter().zip(&self.base.groups_of).filter(move |(_, of)| **of == group);
         of_group.map(|(keyspace, _)| keyspace)
     }
 
-    /// Those whose homes a change has touched.
+    /// Returns the partitions whose replicas have been changed since bootstrap.
     pub fn changed_places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         self.rows.partitions.keys().copied()
     }
 
-    /// Those of which a peer has told more than the changes that were read here.
+    /// Returns the partitions whose configuration was learned from a peer, ahead of the applied changes.
     pub(crate) fn learned_places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         self.rows.learned.keys().copied()
     }
 
-    /// All partitions of all groups.
+    /// Returns all partitions of all groups.
     pub fn places(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
         let of_group = |(group, _)| (0..self.partitions()).map(move |at| (group, PartitionId(at)));
         self.groups().flat_map(of_group)
     }
 
-    /// Where a key belongs; `None` when it lies in no keyspace.
+    /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
     pub fn place(&self, key: &Key) -> Option<Place<'_>> {
         let at = self.base.founding.keyspace_number(key.bytes())?;
         let (keyspace, group) = (&self.keyspaces()[at], self.base.groups_of[at]);
         Some(Place { keyspace, group, partition: self.partition_of(key) })
     }
 
-    /// The partition of a key.
+    /// Returns the partition of a key.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         placement::partition_of_slot(placement::slot(key.bytes()), self.partitions())
     }
 
-    /// Who keeps a partition, and since when.
+    /// Returns a partition's replicas and their epoch.
     ///
     /// # Panics
-    /// When there is no such group or partition.
+    /// If the group or partition does not exist.
     pub fn replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
         match self.rows.newest(group, partition) {
             Some(config) => config.replicas(),
@@ -495,7 +502,7 @@ impl ClusterState {
         }
     }
 
-    /// The epoch of a partition's homes: what data messages of it carry.
+    /// Returns a partition's epoch, which its data messages carry.
     pub fn partition_epoch(&self, group: GroupId, partition: PartitionId) -> Epoch {
         self.rows.newest(group, partition).map_or(Self::FOUNDED, |config| config.epoch)
     }
@@ -504,13 +511,13 @@ impl ClusterState {
         Replicas::founded(self.base.groups[usize::from(group.0)].placement.homes(partition))
     }
 
-    /// The same, to be sent.
+    /// Returns a partition's configuration as an owned value, for sending.
     pub fn partition_config(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         self.replicas(group, partition).config(group, partition)
     }
 
-    /// What the next change starts from: what the changes so far say, whatever peers have told meanwhile. Else two nodes
-    /// would make different things of one change.
+    /// Returns a partition's replicas according to the applied changes only. The next change must start from this and
+    /// ignore rows learned from peers, or two nodes could compute different results from it.
     fn settled_by_changes(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
         match self.rows.partitions.get(&(group, partition)) {
             Some(config) => config.replicas(),
@@ -518,19 +525,19 @@ impl ClusterState {
         }
     }
 
-    /// Whether there is such a partition.
+    /// Returns whether the partition exists.
     pub fn could_name(&self, group: GroupId, partition: PartitionId) -> bool {
         usize::from(group.0) < self.base.groups.len() && partition.0 < self.partitions()
     }
 
-    /// Whether a configuration that came from a peer can be one of this cluster's.
+    /// Returns whether a partition configuration from a peer is valid for this cluster.
     pub fn could_be(&self, config: &PartitionConfig) -> bool {
         let Some(group) = self.base.groups.get(usize::from(config.group.0)) else { return false };
         config.partition.0 < self.partitions() && config.is_sound(group.n)
     }
 }
 
-/// Two lists that are in order, as one.
+/// Merges two lists sorted by id.
 fn merged<'a>(
     a: impl Iterator<Item = &'a Member>,
     b: impl Iterator<Item = &'a Member>,

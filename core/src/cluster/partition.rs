@@ -1,4 +1,4 @@
-//! Who keeps one partition of a group: the homes on both sides of a move, and which of them count.
+//! The replica set of one partition: the replicas on both sides of a move, and which of them are in sync.
 
 use super::ClusterState;
 use crate::cluster::quorum::{Requirement, Tally, Target};
@@ -6,60 +6,63 @@ use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// A node's copy of a partition.
+/// One node's replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Home {
-    /// Who keeps it.
+    /// The node that holds it.
     pub node: NodeId,
-    /// The replica life: the epoch of the change that made this copy. One that was lost and made anew has another.
+    /// The replica's generation: the epoch of the change that created this copy. A copy that was lost and rebuilt has a
+    /// new one.
     pub life: Epoch,
-    /// Whether its answers count. N and every majority stay those of all homes.
+    /// Whether the replica is in sync, so that its responses count toward quorums. N and majorities are still computed
+    /// from all replicas.
     pub counted: bool,
 }
 
-/// Where a partition stands between two sets of homes.
+/// The move stage of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// One set of homes.
+    /// Not moving: there is one replica set.
     Settled,
-    /// Two sets: every phase needs its number of answers from each of them.
+    /// Moving: every request phase needs a quorum in both the old and the new replica set.
     WriteBoth,
 }
 
-/// All that is known of a partition's homes, self-contained: what one node can tell another.
+/// The self-contained replica configuration of a partition, as one node sends it to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionConfig {
-    /// Which group of keyspaces.
+    /// The partition's placement group.
     pub group: GroupId,
-    /// Which partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// The change that made it so: what data messages of this partition carry.
+    /// The epoch of the change that produced this configuration. The partition's data messages carry it.
     pub epoch: Epoch,
-    /// The homes, in order of preference; while the partition moves, those that it moves away from.
+    /// The replicas in order of preference; during a move, the old set.
     pub old: Vec<Home>,
-    /// Those that it moves to; empty while it does not move.
+    /// The new replica set during a move; empty otherwise.
     pub new: Vec<Home>,
 }
 
 impl PartitionConfig {
-    /// Where it stands.
+    /// Returns the move stage.
     pub fn stage(&self) -> Stage {
         if self.new.is_empty() { Stage::Settled } else { Stage::WriteBoth }
     }
 
-    /// The same, borrowed.
+    /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
         Replicas { epoch: self.epoch, old: Homes::Rows(&self.old), new: Homes::Rows(&self.new) }
     }
 
-    /// A node's copy is lost, or worth nothing: another one takes its place, and does not count yet.
+    /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
     pub(super) fn begin_anew(&mut self, node: NodeId, life: Epoch) {
         for home in self.old.iter_mut().chain(&mut self.new).filter(|home| home.node == node) {
             *home = Home { node, life, counted: false };
         }
     }
 
-    /// Whether it can be: `n` distinct homes on each side, and no copy younger than the configuration.
+    /// Returns whether the configuration is well-formed: `n` distinct replicas on each side, and no generation newer
+    /// than its epoch.
     pub fn is_sound(&self, n: u8) -> bool {
         let side = |homes: &[Home]| {
             let distinct = homes.iter().enumerate().all(|(at, home)| homes[..at].iter().all(|h| h.node != home.node));
@@ -69,16 +72,16 @@ impl PartitionConfig {
     }
 }
 
-/// The homes of a partition, borrowed from the cluster's state.
+/// The replicas of a partition, borrowed from the cluster metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Replicas<'a> {
-    /// What data messages of this partition carry.
+    /// The partition's epoch, which its data messages carry.
     pub epoch: Epoch,
     old: Homes<'a>,
     new: Homes<'a>,
 }
 
-/// Homes as they were founded, or as a change left them.
+/// A replica list, either from the bootstrap placement or from a change.
 #[derive(Clone, Copy, Debug)]
 enum Homes<'a> {
     Founders(&'a [NodeId]),
@@ -115,47 +118,48 @@ impl<'a> Replicas<'a> {
         PartitionConfig { group, partition, epoch: self.epoch, old, new }
     }
 
-    /// Where the partition stands.
+    /// Returns the move stage.
     pub fn stage(self) -> Stage {
         if self.new.len() == 0 { Stage::Settled } else { Stage::WriteBoth }
     }
 
-    /// Whether the copies of two nodes are compared in the background: both count, and the partition does not move.
+    /// Returns whether anti-entropy compares the replicas of two nodes: both are in sync and the partition is not
+    /// moving.
     pub(crate) fn are_compared(self, one: NodeId, other: NodeId) -> bool {
         let counts = |node| self.home(node).is_some_and(|home| home.counted);
         self.stage() == Stage::Settled && counts(one) && counts(other)
     }
 
-    /// The homes that it has, or moves away from, in order of preference.
+    /// Returns the current replicas (during a move, the old set) in order of preference.
     pub fn old_homes(self) -> impl Iterator<Item = Home> + 'a {
         self.old.iter()
     }
 
-    /// The homes that it moves to; none while it does not move.
+    /// Returns the new replica set of a move; empty if the partition is not moving.
     pub fn new_homes(self) -> impl Iterator<Item = Home> + 'a {
         self.new.iter()
     }
 
-    /// Every home once, in order of preference.
+    /// Returns the union of both sets, in order of preference.
     pub fn homes(self) -> impl Iterator<Item = Home> + 'a {
         let old = self.old;
         old.iter().chain(self.new.iter().filter(move |home| old.iter().all(|known| known.node != home.node)))
     }
 
-    /// The home that a node is, if it is one.
+    /// Returns a node's replica, if it has one.
     pub fn home(self, node: NodeId) -> Option<Home> {
         let is = |home: &Home| home.node == node;
         self.old.iter().find(is).or_else(|| self.new.iter().find(is))
     }
 
-    /// The homes that a partition moves to and that have not kept it before.
+    /// Returns the move targets: replicas in the new set that are not in the old one.
     pub fn newcomers(self) -> impl Iterator<Item = Home> + 'a {
         let old = self.old;
         self.new.iter().filter(move |home| old.iter().all(|known| known.node != home.node))
     }
 
-    /// Whether a home's copy still lacks what was written before it was made: the one before it was lost, or the partition is
-    /// moving to it.
+    /// Returns whether a node's replica still lacks the writes made before it was created, because it replaces a lost
+    /// copy or is a move target.
     pub fn is_filled_later(self, node: NodeId) -> bool {
         match self.old.iter().find(|home| home.node == node) {
             Some(home) => !home.counted,
@@ -163,7 +167,7 @@ impl<'a> Replicas<'a> {
         }
     }
 
-    /// Whether so many homes of each set count.
+    /// Returns whether each replica set has at least `needed` in-sync replicas.
     pub fn can_reach(self, needed: u8) -> bool {
         let side = |homes: Homes<'a>| match homes {
             Homes::Founders(nodes) => nodes.len() >= usize::from(needed),
@@ -172,7 +176,7 @@ impl<'a> Replicas<'a> {
         side(self.old) && (self.stage() == Stage::Settled || side(self.new))
     }
 
-    /// Counts the answers of a phase: `needed` homes of each set, of those that count. All homes are asked.
+    /// Returns a tally that targets all replicas and needs `needed` acks from the in-sync replicas of each set.
     pub fn tally(self, needed: u8) -> Tally {
         match self.stage() {
             Stage::Settled => {
@@ -186,7 +190,7 @@ impl<'a> Replicas<'a> {
                 let side = |homes: Homes<'_>| {
                     let counted = homes.iter().filter(|home| home.counted);
                     let at = |home: Home| targets.iter().position(|target| target.node == home.node);
-                    let set = counted.fold(0, |bits, home| bits | 1 << at(home).expect("every home is asked"));
+                    let set = counted.fold(0, |bits, home| bits | 1 << at(home).expect("every replica is a target"));
                     Requirement { set, needed }
                 };
                 let (old, new) = (side(self.old), side(self.new));

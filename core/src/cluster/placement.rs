@@ -1,13 +1,14 @@
-//! Where keys live: key -> slot -> partition -> homes. Pure functions over values.
+//! Replica placement: key -> slot -> partition -> replicas. All functions are pure.
 //!
-//! A *slot* is CRC16 of the key (or of its hashtag) modulo 16,384: Redis Cluster's rule, so every cluster-aware Redis
-//! client already computes it. Slots are cut into Q equal partitions, and an explicit table names each partition's
-//! homes in order. The table is balanced: as *home*, and as *first home*, every node serves within one partition of
-//! the mean where failure domains allow. No two homes of a partition share a region, or else a zone, or else a rack, while
-//! there are enough of them; where it is said how many copies each region has, that many are there.
+//! A *slot* is the CRC16 of the key (or of its hashtag) modulo 16,384. This is Redis Cluster's rule, so every
+//! cluster-aware Redis client already computes it. The slots are divided into Q equal partitions, and an explicit table
+//! gives each partition's preference list. The table is balanced: where failure domains allow, the number of partitions
+//! for which a node is a replica, and for which it is the *first* replica, is within one of the mean. The replicas of a
+//! partition are in distinct regions, or failing that distinct zones, or failing that distinct racks. Explicit
+//! per-region replica counts are honoured exactly.
 //!
-//! The table of a founding is a function of its members alone, so nodes need not exchange it; what becomes of it later is
-//! the business of [`crate::cluster`].
+//! The bootstrap table is a function of the member list alone, so nodes need not exchange it. Later changes are tracked
+//! in the cluster metadata.
 
 use crate::types::config::Member;
 use crate::types::id::{NodeId, PartitionId};
@@ -16,11 +17,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// How many slots there are.
+/// Number of hash slots.
 pub const SLOTS: u16 = 16_384;
 
-/// CRC16/XMODEM, the checksum of Redis Cluster. `CRC16[n]` is what a byte does to the sum of `n` zero bytes after it, so
-/// that eight bytes are eight independent look-ups: keys may be long, and every message asks for a slot.
+/// Lookup tables for CRC16/XMODEM, the checksum of Redis Cluster (slicing-by-8). `CRC16[n]` holds the CRC of each byte
+/// followed by `n` zero bytes, so eight bytes take eight independent lookups. Speed matters because keys may be long
+/// and every message needs a slot.
 const CRC16: [[u16; 256]; 8] = {
     let mut tables = [[0u16; 256]; 8];
     let mut index = 0;
@@ -57,14 +59,15 @@ fn crc16(bytes: &[u8]) -> u16 {
     rest.iter().fold(crc, |crc, &byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
-/// The slot of a key. `{user42}.a` and `{user42}.b` share one: only the part in the first braces counts, unless empty.
+/// Returns the slot of a key. If the key has a non-empty hashtag (the text in the first pair of braces), only that is
+/// hashed, so `{user42}.a` and `{user42}.b` share a slot.
 pub fn slot(key: &[u8]) -> u16 {
     let hashed = hashtag(key).unwrap_or(key);
     crc16(hashed) % SLOTS
 }
 
 fn hashtag(key: &[u8]) -> Option<&[u8]> {
-    // Most keys have none, and `contains` looks at sixteen bytes at a time.
+    // Fast path: most keys have no hashtag, and `contains` checks sixteen bytes at a time.
     if !key.contains(&b'{') {
         return None;
     }
@@ -74,19 +77,20 @@ fn hashtag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// The table partition -> homes.
+/// The table that maps each partition to its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// N: homes for each partition.
+    /// N: replicas per partition.
     n: u8,
-    /// `n` homes for each partition, one partition after the other; the first home leads the preference list.
+    /// The concatenated preference lists, `n` entries per partition.
     homes: Vec<NodeId>,
 }
 
 impl Placement {
-    /// The balanced table of `n` homes for each of so many partitions; so many of them in each region, where any is named.
+    /// Builds a balanced table with `n` replicas per partition. If `regions` is not empty, it gives the number of
+    /// replicas in each region.
     pub fn of(members: &[Member], partitions: u16, n: u8, regions: &BTreeMap<String, u8>) -> Self {
-        assert!((1..=members.len()).contains(&usize::from(n)), "homes are distinct members");
+        assert!((1..=members.len()).contains(&usize::from(n)), "n must be between 1 and the number of members");
         let domains = domains(members);
         let everywhere = (0..members.len()).collect();
         let within = |region: &String| (0..members.len()).filter(|&at| members[at].region == *region).collect();
@@ -98,7 +102,7 @@ impl Placement {
         let mut load = alloc::vec![Load::default(); members.len()];
         let mut homes = Vec::with_capacity(usize::from(partitions) * usize::from(n));
         let mut chosen: Vec<usize> = Vec::with_capacity(usize::from(n));
-        // With how many of the chosen each member shares its region, zone and rack.
+        // For each member, the number of already chosen replicas that share its region, zone and rack.
         let mut clashes = alloc::vec![Domains::default(); members.len()];
         for partition in 0..partitions {
             chosen.clear();
@@ -114,8 +118,8 @@ impl Placement {
                     }
                 }
             }
-            assert!(chosen.len() == usize::from(n), "regions have n copies in all");
-            // Whoever leads least often among the chosen leads this one.
+            assert!(chosen.len() == usize::from(n), "the per-region replica counts must add up to n");
+            // Put first the chosen member that has been first least often.
             let lead = (0..chosen.len()).min_by_key(|&at| (load[chosen[at]].leads, at)).expect("n is at least 1");
             chosen.swap(0, lead);
             load[chosen[0]].leads += 1;
@@ -124,7 +128,7 @@ impl Placement {
         Self { n, homes }
     }
 
-    /// The homes of a partition, in order of preference: the first one leads.
+    /// Returns the replicas of a partition in order of preference.
     pub fn homes(&self, partition: PartitionId) -> &[NodeId] {
         let n = usize::from(self.n);
         let start = usize::from(partition.0) * n;
@@ -132,7 +136,7 @@ impl Placement {
     }
 }
 
-/// The partition of a slot, where so many partitions cut the slot space.
+/// Returns the partition that contains a slot, given the number of partitions.
 pub fn partition_of_slot(slot: u16, partitions: u16) -> PartitionId {
     assert!(slot < SLOTS);
     PartitionId((u32::from(slot) * u32::from(partitions) / u32::from(SLOTS)) as u16)
@@ -144,10 +148,11 @@ struct Load {
     leads: u32,
 }
 
-/// The failure domains of a member, the widest first.
+/// The failure domains of a member, widest first.
 type Domains = [usize; 3];
 
-/// Region, zone and rack of each member, as numbers: names are compared once, not for every copy of every partition.
+/// Numbers each member's region, zone and rack, so that names are compared once and not for every replica of every
+/// partition.
 fn domains(members: &[Member]) -> Vec<Domains> {
     let mut numbers = BTreeMap::new();
     let mut number = |name: [&str; 3]| {
@@ -161,14 +166,15 @@ fn domains(members: &[Member]) -> Vec<Domains> {
     members.iter().map(domain).collect()
 }
 
-/// Of these members the least loaded whose failure domains are not taken yet; domains give way before copies share a node.
+/// Picks the next replica from `members`: the least loaded of those with the fewest failure-domain conflicts. A domain
+/// may be shared if necessary, but never a node.
 fn next_home(members: &[usize], clashes: &[Domains], load: &[Load], chosen: &[usize], partition: u16) -> usize {
-    // The rotation spreads ties over the members, so that neighbours in the list do not always share partitions.
+    // Rotate the tie-break, so that adjacent members do not always share partitions.
     let turn = usize::from(partition) % clashes.len();
     let rotated = |index: usize| if index < turn { index + clashes.len() - turn } else { index - turn };
     let free = members.iter().copied().filter(|index| !chosen.contains(index));
     free.min_by_key(|&index| (clashes[index], load[index].homes, rotated(index)))
-        .expect("there are at least as many members as copies")
+        .expect("there are at least as many members as replicas")
 }
 
 #[cfg(test)]
@@ -186,7 +192,7 @@ mod tests {
         // From the Redis Cluster specification and `CLUSTER KEYSLOT`.
         assert_eq!(slot(b"123456789"), 0x31c3 % SLOTS);
         assert_eq!(slot(b"foo"), 12_182);
-        // Eight at a time, and one by one, bit by bit as the polynomial says.
+        // Compare the table-driven CRC with a bit-by-bit reference.
         let text: Vec<u8> = (0..200u8).map(|at| at.wrapping_mul(37) ^ 0x5a).collect();
         for length in 0..text.len() {
             let plain = text[..length].iter().fold(0u16, |crc, &byte| {
@@ -213,15 +219,15 @@ mod tests {
             for partition in 0..partitions {
                 let list = table.homes(PartitionId(partition));
                 let distinct: alloc::collections::BTreeSet<_> = list.iter().collect();
-                assert_eq!(distinct.len(), usize::from(n), "homes are distinct nodes");
+                assert_eq!(distinct.len(), usize::from(n), "replicas must be distinct nodes");
                 for home in list {
                     homes[home.0 as usize - 1] += 1;
                 }
                 leads[list[0].0 as usize - 1] += 1;
             }
             let spread = |counts: &[u32]| counts.iter().max().unwrap() - counts.iter().min().unwrap();
-            assert!(spread(&homes) <= 1, "{count} nodes: homes {homes:?}");
-            assert!(spread(&leads) <= 2, "{count} nodes: leads {leads:?}");
+            assert!(spread(&homes) <= 1, "{count} nodes: unbalanced replica counts {homes:?}");
+            assert!(spread(&leads) <= 2, "{count} nodes: unbalanced first-replica counts {leads:?}");
         }
     }
 
@@ -257,7 +263,7 @@ mod tests {
 
     #[test]
     fn the_table_is_the_same_for_ever() {
-        // Nodes of different builds must agree: a change here is a change of every cluster's layout.
+        // Nodes of different builds must agree: changing this table changes the layout of every cluster.
         let table = Placement::of(&members(5, 5), 16, 3, &BTreeMap::new());
         let text: alloc::vec::Vec<_> = (0..16)
             .map(|partition| {
@@ -269,7 +275,7 @@ mod tests {
         assert_eq!(
             text.join(" "),
             "123 452 345 541 213 123 452 345 541 213 123 452 345 541 213 123",
-            "the layout moved"
+            "the placement table changed"
         );
     }
 

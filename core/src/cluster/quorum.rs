@@ -1,89 +1,93 @@
-//! Counting distinct answers until there are enough, or until there can never be.
+//! Quorum counting: tallies distinct responses until a quorum is reached or becomes impossible.
 //!
-//! A tally knows the nodes that were asked, by name: an answer from anybody else counts for nothing, and an answer given
-//! twice counts once. What is *enough* is a list of requirements, each a set of those nodes and how many of it must say
-//! yes: one majority, or one of the old and one of the new homes while a partition moves, or one in each region, are the
-//! same thing. Where others may stand in for a home, the home's place is filled once by whoever says yes first. Pure and
-//! table-tested; it sends nothing and waits for nothing.
+//! A tally knows the ids of its targets: it ignores responses from other nodes and counts duplicates once. A quorum is
+//! a list of requirements, each a subset of the targets and the number of acks needed from it. This covers a simple
+//! majority, a joint quorum of old and new replicas during a partition move, and one quorum per region. With sloppy
+//! quorums a replica's slot is filled once, by the replica or its fallback, whichever acks first.
+//!
+//! The module is pure and table-tested; it sends nothing and has no timers.
 
 use crate::types::id::NodeId;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Whom a phase asks, and whose place that answer takes.
+/// A node that a request phase contacts, and the replica that its response counts for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// Who is asked.
+    /// The node contacted.
     pub node: NodeId,
-    /// The home that it answers for: itself, unless it stands in for one that is away.
+    /// The replica that it responds for: the node itself, unless it is a fallback for an unreachable replica.
     pub stands_for: NodeId,
 }
 
 impl Target {
-    /// A home that answers for itself.
+    /// Creates a target that is a true replica.
     pub fn home(node: NodeId) -> Self {
         Self { node, stands_for: node }
     }
 }
 
-/// So many of these must say yes.
+/// A set of targets and the number of acks needed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requirement {
-    /// One bit for each target, in their order.
+    /// Bitmap of the targets in the set, in target order.
     pub set: u32,
-    /// How many of them.
+    /// Number of acks needed.
     pub needed: u8,
 }
 
-/// Answers of the targets of one phase.
+/// The responses to one request phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     targets: Vec<Target>,
-    /// Most phases have one requirement, so the first one takes no room of its own.
+    /// The first requirement is inline, because most phases have only one.
     first: Requirement,
     more: Vec<Requirement>,
-    /// One bit a target.
+    /// Bitmap with one bit per target.
     acks: u32,
     nacks: u32,
-    /// How many of the targets, the last ones, stand in for homes before them.
+    /// Number of fallbacks. They come last in `targets`, after the replicas.
     stand_ins: u8,
 }
 
-/// What the answers so far mean.
+/// The verdict given the responses so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Both outcomes are still possible.
     Pending,
-    /// Each requirement is met.
+    /// Every requirement is met.
     Reached,
-    /// So many said no that some requirement can never be met.
+    /// So many targets have refused that a requirement can no longer be met.
     Unreachable,
 }
 
 impl Tally {
-    /// The most targets of one phase: both sides of a move, each with as many homes as there may be.
+    /// Maximum number of targets per phase: the old and new replica sets of a move, both at the maximum replication
+    /// factor.
     pub const TARGETS_MAX: usize = 32;
 
-    /// Waits until every requirement is met. One that asks for more than its set can never be.
+    /// Creates a tally that needs every requirement to be met. A requirement that needs more acks than its set has
+    /// targets is unreachable.
     pub fn new(targets: Vec<Target>, first: Requirement, more: Vec<Requirement>) -> Self {
         assert!(!targets.is_empty() && targets.len() <= Self::TARGETS_MAX);
         let tally = Self { targets, first, more, acks: 0, nacks: 0, stand_ins: 0 };
         for requirement in tally.requirements() {
-            assert!(requirement.needed >= 1, "what needs nobody is not asked");
-            assert!(requirement.set & !tally.all() == 0, "a set has nobody who is not asked");
+            assert!(requirement.needed >= 1, "a requirement must need at least one ack");
+            assert!(requirement.set & !tally.all() == 0, "a requirement may only contain targets");
         }
         tally
     }
 
-    /// Waits for `needed` of these homes.
+    /// Creates a tally that needs `needed` acks from these replicas.
     pub fn plain(needed: u8, homes: &[NodeId]) -> Self {
-        assert!(usize::from(needed) <= homes.len(), "a quorum larger than the set can never be reached");
+        assert!(usize::from(needed) <= homes.len(), "a quorum larger than the replica set can never be reached");
         let targets: Vec<Target> = homes.iter().copied().map(Target::home).collect();
         let set = bits(targets.len());
         Self::new(targets, Requirement { set, needed }, Vec::new())
     }
 
-    /// One more is asked, whose yes counts as that of a home. False if there is no room, or it is asked already.
+    /// Adds `node` as a fallback whose ack counts for the given replica. Returns false if the tally is full, `node` is
+    /// already a target, or the replica is not one.
     pub fn stand_in(&mut self, node: NodeId, home: NodeId) -> bool {
         if self.targets.len() == Self::TARGETS_MAX || self.asks(node) || !self.asks(home) {
             return false;
@@ -93,21 +97,21 @@ impl Tally {
         true
     }
 
-    /// Each of those who stand in, as their bit and that of their home.
+    /// Returns the bit of each fallback, paired with the bit of its replica.
     fn substitutes(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         let homes = self.targets.len() - usize::from(self.stand_ins);
         self.targets[homes..].iter().enumerate().map(move |(at, target)| {
-            let home = self.bit(target.stands_for).expect("it stands in for somebody who is asked");
+            let home = self.bit(target.stands_for).expect("a fallback's replica is a target");
             (1 << (homes + at), home)
         })
     }
 
-    /// The homes for which somebody has said yes.
+    /// Returns the bitmap of replica slots acked by the replica or a fallback.
     fn filled(&self, acks: u32) -> u32 {
         self.substitutes().filter(|(bit, _)| acks & bit != 0).fold(acks, |filled, (_, home)| filled | home)
     }
 
-    /// The homes for which nobody will say yes any more.
+    /// Returns the bitmap of replica slots that can no longer be acked.
     fn closed(&self) -> u32 {
         self.substitutes().filter(|(bit, _)| self.nacks & bit == 0).fold(self.nacks, |closed, (_, home)| closed & !home)
     }
@@ -124,7 +128,7 @@ impl Tally {
         self.targets.iter().position(|target| target.node == from).map(|at| 1 << at)
     }
 
-    /// A target said yes. A later yes overrides an earlier no: it has done it after all.
+    /// Records an ack. It overrides an earlier nack, since the target has done the work after all.
     pub fn ack(&mut self, from: NodeId) -> Verdict {
         if let Some(bit) = self.bit(from) {
             self.acks |= bit;
@@ -133,7 +137,7 @@ impl Tally {
         self.verdict()
     }
 
-    /// A target said no. A no after a yes is late and changes nothing.
+    /// Records a nack. A nack that follows an ack is stale and is ignored.
     pub fn nack(&mut self, from: NodeId) -> Verdict {
         if let Some(bit) = self.bit(from) {
             self.nacks |= bit & !self.acks;
@@ -141,10 +145,10 @@ impl Tally {
         self.verdict()
     }
 
-    /// What the answers so far mean.
+    /// The verdict given the responses so far.
     pub fn verdict(&self) -> Verdict {
         let mut verdict = Verdict::Reached;
-        // Nearly always nobody stands in for anybody.
+        // Fast path: there are almost never any fallbacks.
         let (filled, closed) =
             if self.stand_ins == 0 { (self.acks, self.nacks) } else { (self.filled(self.acks), self.closed()) };
         for Requirement { set, needed } in self.requirements() {
@@ -158,49 +162,49 @@ impl Tally {
         verdict
     }
 
-    /// Whether these nodes alone would meet every requirement.
+    /// Returns whether acks from these nodes alone would meet every requirement.
     pub fn is_met_by(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
         let acks = self.filled(self.bits_of(nodes));
         self.requirements().all(|Requirement { set, needed }| (set & acks).count_ones() >= u32::from(*needed))
     }
 
-    /// Whether a node is one of those that were asked.
+    /// Returns whether a node is a target.
     pub fn asks(&self, node: NodeId) -> bool {
         self.bit(node).is_some()
     }
 
-    /// Whether a node was asked as a home.
+    /// Returns whether a node is a target as a true replica, not as a fallback.
     pub fn is_home(&self, node: NodeId) -> bool {
         self.targets.iter().any(|target| target.node == node && target.stands_for == node)
     }
 
-    /// Whether a node's answer counts towards a requirement.
+    /// Returns whether a node's response counts toward a requirement.
     pub fn counts(&self, node: NodeId) -> bool {
         self.bit(node).is_some_and(|bit| self.requirements().any(|requirement| requirement.set & bit != 0))
     }
 
-    /// Targets that have said nothing yet, in order.
+    /// Returns the targets that have not responded yet, in order.
     pub fn silent(&self) -> impl Iterator<Item = Target> + '_ {
         self.having(!(self.acks | self.nacks))
     }
 
-    /// Homes that have not said yes, in order.
+    /// Returns the replicas that have not acked, in order.
     pub fn missing(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.having(!self.acks).filter(|target| target.node == target.stands_for).map(|target| target.node)
     }
 
-    /// Homes that have not said yes and for which nobody stands in, in order.
+    /// Returns the replicas that have not acked and have no fallback, in order.
     pub fn unfilled(&self) -> impl Iterator<Item = NodeId> + '_ {
         let taken = self.substitutes().fold(0, |taken, (_, home)| taken | home);
         self.missing().filter(move |&home| self.bit(home).is_some_and(|bit| taken & bit == 0))
     }
 
-    /// For how many homes others have said yes that have not done so themselves.
+    /// Returns the number of replica slots acked only by a fallback.
     pub fn hints(&self) -> u8 {
         self.hints_of(self.acks)
     }
 
-    /// For how many homes only others are among these nodes.
+    /// Returns the number of replica slots that these nodes cover only through a fallback.
     pub fn hints_among(&self, nodes: impl Iterator<Item = NodeId>) -> u8 {
         self.hints_of(self.bits_of(nodes))
     }
@@ -214,7 +218,7 @@ impl Tally {
         nodes.filter_map(|node| self.bit(node)).fold(0, |bits, bit| bits | bit)
     }
 
-    /// Targets that said yes and count, in order.
+    /// Returns the targets that have acked and belong to a requirement, in order.
     pub fn acked(&self) -> impl Iterator<Item = NodeId> + '_ {
         let counting = self.requirements().fold(0, |bits, requirement| bits | requirement.set);
         self.having(self.acks & counting).map(|target| target.node)
@@ -224,12 +228,12 @@ impl Tally {
         self.targets.iter().enumerate().filter(move |(at, _)| bits & (1 << at) != 0).map(|(_, &target)| target)
     }
 
-    /// How many said yes and count.
+    /// Returns the number of acks from targets that belong to a requirement.
     pub fn acks(&self) -> u8 {
         self.acked().count() as u8
     }
 
-    /// Of the first requirement that is not met, or else the first: how many of it said yes, and how many must.
+    /// Returns the acks received and needed for the first unmet requirement, or for the first one if all are met.
     pub fn progress(&self) -> (u8, u8) {
         let filled = self.filled(self.acks);
         let have = |requirement: &Requirement| (requirement.set & filled).count_ones() as u8;
@@ -238,7 +242,7 @@ impl Tally {
         (have(requirement), requirement.needed)
     }
 
-    /// Who was asked, in order of preference.
+    /// Returns the targets in order of preference.
     pub fn targets(&self) -> &[Target] {
         &self.targets
     }
@@ -253,7 +257,7 @@ fn bits(count: usize) -> u32 {
 mod tests {
     use super::*;
 
-    /// Reads a line such as `2 of 1 2 3 + 2 of 2 3 4 | ack 1, nack 2` and says what the tally thinks at its end.
+    /// Runs a script such as `2 of 1 2 3 + 2 of 2 3 4 | ack 1, nack 2` and returns the final verdict.
     fn judge(line: &str) -> Verdict {
         let (head, events) = line.split_once('|').unwrap();
         let numbers = |text: &str| text.split_whitespace().map(|id| NodeId(id.parse().unwrap())).collect::<Vec<_>>();
@@ -273,7 +277,7 @@ mod tests {
             match word {
                 "ack" => tally.ack(node),
                 "nack" => tally.nack(node),
-                other => panic!("no event {other}"),
+                other => panic!("unknown event {other}"),
             };
         }
         tally.verdict()
@@ -296,7 +300,7 @@ mod tests {
             ("1 of 1 | nack 1", Unreachable),
             ("3 of 1 2 3 | nack 2", Unreachable),
             ("3 of 1 2 3 | ack 1, ack 2, ack 3", Reached),
-            // A copy that does not count leaves its set one short; N stays what it is.
+            // An out-of-sync replica is left out of the set, but the quorum size stays the same.
             ("2 of 1 2 | ack 1, ack 3", Pending),
             ("2 of 1 | ack 1", Unreachable),
         ] {
@@ -312,11 +316,11 @@ mod tests {
             ("2 of 1 2 3 + 2 of 2 3 4 | ack 2, ack 3", Reached),
             ("2 of 1 2 3 + 2 of 2 3 4 | ack 1, ack 2, ack 4", Reached),
             ("2 of 1 2 3 + 2 of 2 3 4 | ack 2, ack 4", Pending),
-            // The old side alone is complete, the new one never can be.
+            // The old set has its quorum, but the new one can never reach it.
             ("2 of 1 2 3 + 2 of 2 3 4 | ack 1, ack 2, nack 3, nack 4", Unreachable),
             ("2 of 1 2 3 + 2 of 4 5 6 | ack 1, ack 2, ack 4", Pending),
             ("2 of 1 2 3 + 2 of 4 5 6 | ack 1, ack 2, ack 4, ack 6", Reached),
-            // One in each of three regions.
+            // One ack in each of three regions.
             ("1 of 1 2 + 1 of 3 4 + 1 of 5 6 | ack 1, ack 4", Pending),
             ("1 of 1 2 + 1 of 3 4 + 1 of 5 6 | ack 1, ack 4, ack 6", Reached),
             ("1 of 1 2 + 1 of 3 4 + 1 of 5 6 | ack 1, ack 4, nack 5, nack 6", Unreachable),
@@ -333,7 +337,7 @@ mod tests {
         assert_eq!(tally.progress(), (0, 2));
         tally.ack(NodeId(1));
         tally.ack(NodeId(2));
-        assert_eq!(tally.progress(), (1, 2), "the old side is complete: it is the new one that lacks an answer");
+        assert_eq!(tally.progress(), (1, 2), "the old set has its quorum, so progress reports the new set");
         tally.ack(NodeId(4));
         assert_eq!((tally.progress(), tally.acks()), ((2, 2), 3));
         assert!(tally.is_met_by([NodeId(2), NodeId(3)].into_iter()) && !tally.is_met_by([NodeId(1)].into_iter()));
@@ -357,23 +361,27 @@ mod tests {
         let tally = || {
             let mut tally = Tally::plain(2, &[home(1), home(2), home(3)]);
             assert!(tally.stand_in(other(1), home(1)) && tally.stand_in(other(2), home(2)));
-            assert!(!tally.stand_in(other(1), home(3)), "one stands in for one");
+            assert!(!tally.stand_in(other(1), home(3)), "a fallback covers only one replica");
             tally
         };
         let mut both = tally();
-        assert_eq!((both.ack(other(1)), both.ack(home(1))), (Verdict::Pending, Verdict::Pending), "one place");
+        assert_eq!(
+            (both.ack(other(1)), both.ack(home(1))),
+            (Verdict::Pending, Verdict::Pending),
+            "a replica and its fallback fill the same slot"
+        );
         assert_eq!((both.hints(), both.acks()), (0, 1));
         assert_eq!(both.ack(other(2)), Verdict::Reached);
         assert_eq!((both.hints(), both.acks(), both.progress()), (1, 1, (2, 2)));
         assert_eq!(
             both.hints_among([other(1), other(2)].into_iter()),
             2,
-            "the home has said yes, but is not among these"
+            "the replica has acked, but is not among these nodes"
         );
         assert_eq!(both.unfilled().collect::<Vec<_>>(), [home(3)]);
         let mut refused = tally();
         for node in [home(1), home(2), other(1)] {
-            assert_eq!(refused.nack(node), Verdict::Pending, "somebody may still stand in for n2");
+            assert_eq!(refused.nack(node), Verdict::Pending, "the fallback for n2 may still ack");
         }
         assert_eq!(refused.nack(other(2)), Verdict::Unreachable);
         assert!(tally().is_met_by([other(1), home(3)].into_iter()));

@@ -1,12 +1,11 @@
-//! Regions: whose answers are enough where it matters from where they come, and who stands in for whom.
+//! Region-aware quorums and the choice of fallback replicas.
 //!
-//! A company with an office on each continent: some matters the office decides alone, some need a majority in every office,
-//! and who is ill is stood in for by a colleague next door before anybody calls overseas.
+//! A regional consistency level becomes a list of requirements for an ordinary tally: one per region that has replicas
+//! and, during a move, per side of the move. A region without replicas has no requirement. Fallback replicas are chosen
+//! in every region, so that a nearby one can be used before a remote one.
 //!
-//! A level that counts by regions is a list of requirements for the same tally as any other: one for each region that has
-//! homes, and while a partition moves for each side of the move. A region without homes needs nobody.
-//!
-//! Sources: scylladb#6905 (one of none was waited for), scylladb#994 (the new side of a move was left out).
+//! Sources: scylladb#6905 (a request waited for one of zero replicas), scylladb#994 (the new side of a move was left
+//! out).
 
 use super::{ClusterState, Home, Replicas, Stage};
 use crate::cluster::quorum::{Requirement, Tally, Target};
@@ -17,7 +16,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 impl ClusterState {
-    /// Where a member is; `None` for a stranger.
+    /// Returns a node's region, or `None` for an unknown node.
     pub fn region(&self, node: NodeId) -> Option<&str> {
         let member = match self.rows.members.get(&node) {
             Some(row) => Some(&row.member),
@@ -29,7 +28,7 @@ impl ClusterState {
         member.map(|member| &member.region[..])
     }
 
-    /// Whether any two members are in different regions: most clusters need not ask where anybody is.
+    /// Returns whether the members span more than one region. Most clusters can skip all region lookups.
     pub fn has_regions(&self) -> bool {
         self.base.has_regions || !self.rows.members.is_empty() && self.regions().len() > 1
     }
@@ -38,8 +37,9 @@ impl ClusterState {
         self.members().map(|member| &member.region[..]).collect()
     }
 
-    /// Counts the answers of a phase that `by` coordinates. All homes are asked, but for a read that needs none from other
-    /// regions. `None` if only homes in its own region count and there are none.
+    /// Returns the tally for a request phase run by `coordinator`. All replicas are targets, except for a read that
+    /// needs none from other regions. Returns `None` if the level is local and the coordinator's region has no
+    /// replicas.
     pub fn tally(&self, place: (GroupId, PartitionId), need: Need, by: NodeId, is_read: bool) -> Option<Tally> {
         let replicas = self.replicas(place.0, place.1);
         match need {
@@ -57,20 +57,22 @@ impl ClusterState {
         let is_near_enough = is_read && level.is_local() && replicas.stage() == Stage::Settled;
         let asked = replicas.homes().filter(|home| !is_near_enough || counts(home));
         let targets: Vec<Target> = asked.map(|home| Target::home(home.node)).collect();
-        let at = |node: NodeId| targets.iter().position(|target| target.node == node).expect("who counts is asked");
+        let at = |node: NodeId| {
+            targets.iter().position(|target| target.node == node).expect("every counted replica is a target")
+        };
         let mut requirements = Vec::new();
         let (old, new): (Vec<Home>, Vec<Home>) = (replicas.old_homes().collect(), replicas.new_homes().collect());
         for side in [old, new].into_iter().filter(|side| !side.is_empty()) {
             let mut regions: BTreeMap<Option<&str>, (u32, u8)> = BTreeMap::new();
             for home in side.iter().filter(|home| counts(home)) {
                 let (set, homes) = regions.entry(self.region(home.node)).or_default();
-                // A copy that does not count is still one of those of which a majority is needed.
+                // An out-of-sync replica cannot ack, but still counts toward the size of the majority.
                 *set |= u32::from(home.counted) << at(home.node);
                 *homes += 1;
             }
             if regions.is_empty() {
-                // The region has homes on the other side of the move alone. What is written must not leave with them, and what
-                // was written before has perhaps not come to them yet.
+                // The region has replicas only on the other side of the move. Require one ack from this side too: a new
+                // write must not leave with the region's replicas, and earlier writes may not have reached them yet.
                 let set = side.iter().filter(|home| home.counted).fold(0, |set, home| set | 1 << at(home.node));
                 requirements.push(Requirement { set, needed: 1 });
             }
@@ -83,9 +85,9 @@ impl ClusterState {
         Some(Tally::new(targets, first, requirements))
     }
 
-    /// Members that stand in for the homes of a partition, in order of preference: of each region two more than the partition
-    /// has homes. Who keeps copies in their racks comes last, and else a hash of the names decides, so that nobody stands in
-    /// for everybody.
+    /// Returns a partition's fallback replicas in order of preference: per region, two more than the partition has
+    /// replicas. Members that share a rack with a replica come last. Otherwise rendezvous hashing decides, which
+    /// spreads the load over the members.
     ///
     /// Source: Thaler, Ravishankar, *A Name-Based Mapping Scheme for Rendezvous* (1996).
     pub fn fallbacks(&self, group: GroupId, partition: PartitionId) -> Vec<NodeId> {
@@ -100,7 +102,7 @@ impl ClusterState {
             name[5..].copy_from_slice(&partition.0.to_le_bytes());
             (taken.contains(&domain(member)), xxhash_rust::xxh3::xxh3_64(&name))
         };
-        // Who leaves is not given more to hand over.
+        // A leaving member must not be given more data to hand over.
         let may = |member: &&Member| !homes.contains(&member.id) && !self.is_leaving(member.id);
         let others = self.members().filter(may);
         let mut ranked: Vec<_> = others.map(|member| (rank(member), member.id, &member.region[..])).collect();
@@ -114,7 +116,7 @@ impl ClusterState {
         ranked.into_iter().map(|(_, node, _)| node).collect()
     }
 
-    /// Whether the region of `by` has a home of a partition, on either side of a move.
+    /// Returns whether the coordinator's region has a replica of the partition, on either side of a move.
     pub fn is_local_to(&self, (group, partition): (GroupId, PartitionId), by: NodeId) -> bool {
         let own = self.region(by);
         self.replicas(group, partition).homes().any(|home| self.region(home.node) == own)

@@ -33,7 +33,7 @@ fn admit(id: u32, incarnation: u64) -> Change {
 fn write_both(homes: [u32; 3]) -> Change {
     step(Step::WriteBoth { homes: homes.map(NodeId).into() })
 }
-/// Reads the next change, and says whether it fitted.
+/// Applies the next change and returns its error, if it is invalid.
 fn read(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
     let (rows, error) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
     rows.into_iter().for_each(|row| state.learn(row));
@@ -54,7 +54,7 @@ fn a_home_is_replaced_in_two_steps_and_only_its_partition_has_a_new_epoch() {
     assert_eq!(replicas.home(NodeId(4)), Some(Home { node: NodeId(4), life: Epoch(2), counted: true }));
     let mut tally = replicas.tally(2);
     assert_eq!(tally.ack(NodeId(1)), Verdict::Pending);
-    assert_eq!(tally.ack(NodeId(3)), Verdict::Pending, "the new side has one only");
+    assert_eq!(tally.ack(NodeId(3)), Verdict::Pending, "the new set has only one ack");
     assert_eq!(tally.ack(NodeId(4)), Verdict::Reached);
 
     read(&mut state, &step(Step::UseNew)).unwrap();
@@ -97,7 +97,7 @@ fn what_does_not_fit_is_an_entry_that_changes_nothing() {
     let twice = |step: Step| PartitionChange { group: G, partition: P, step };
     let good = twice(Step::WriteBoth { homes: [1, 2, 4].map(NodeId).into() });
     let entry = Change::Partitions(vec![good.clone(), twice(Step::UseNew)]);
-    assert_eq!(read(&mut state, &entry), Err(Partition { group: G, partition: P }), "all of them, or none");
+    assert_eq!(read(&mut state, &entry), Err(Partition { group: G, partition: P }), "steps are applied all or nothing");
     assert_eq!(state.replicas(G, P).epoch, ClusterState::FOUNDED);
     let elsewhere = PartitionChange { partition: PartitionId(99), ..good };
     let error = Partition { group: G, partition: PartitionId(99) };
@@ -114,16 +114,16 @@ fn a_new_life_is_a_member_whose_copies_do_not_count() {
     let replicas = state.replicas(G, P);
     assert_eq!(replicas.home(NodeId(2)), Some(Home { node: NodeId(2), life: Epoch(2), counted: false }));
     let mut tally = replicas.tally(2);
-    assert_eq!(tally.silent().count(), 3, "it is asked to store");
+    assert_eq!(tally.silent().count(), 3, "an out-of-sync replica is still a target");
     tally.ack(NodeId(2));
-    assert_eq!(tally.ack(NodeId(1)), Verdict::Pending, "but what it says does not count");
+    assert_eq!(tally.ack(NodeId(1)), Verdict::Pending, "its ack does not count");
     assert_eq!(tally.ack(NodeId(3)), Verdict::Reached);
     assert_eq!(read(&mut state, &admit(2, 77)), Err(ChangeError::AdmittedBefore));
 
-    // It has caught up: the entry names the copy that did.
+    // The replica has caught up; the step names its generation.
     read(&mut state, &step(Step::Count { node: NodeId(2), life: Epoch(2) })).unwrap();
     assert!(state.replicas(G, P).home(NodeId(2)).unwrap().counted);
-    // Lost again: what counted was another copy.
+    // The disk is lost again, so the step for the earlier generation no longer applies.
     read(&mut state, &admit(2, 78)).unwrap();
     assert!(!state.replicas(G, P).home(NodeId(2)).unwrap().counted);
     let late = step(Step::Count { node: NodeId(2), life: Epoch(2) });
@@ -135,7 +135,8 @@ fn a_copy_with_holes_is_given_up_while_another_counts() {
     let mut state = five();
     let out = |node| step(Step::Out { node: NodeId(node) });
     for life in [2, 3] {
-        // Also one that does not count yet: what others remember of it is not true any more.
+        // An out-of-sync replica gets a new generation too, because the others' records of its contents are no longer
+        // valid.
         read(&mut state, &out(2)).unwrap();
         let copy = Home { node: NodeId(2), life: Epoch(life), counted: false };
         assert_eq!(state.replicas(G, P).home(NodeId(2)), Some(copy));
@@ -155,7 +156,11 @@ fn members_come_and_go() {
     read(&mut state, &Change::Remove { node: NodeId(7) }).unwrap();
     assert_eq!((ids(&state), state.names(NodeId(7))), (vec![1, 2, 3, 4], false));
     let incarnation = Incarnation(1);
-    assert_eq!(state.life(NodeId(7)), Some(Life { admitted: Epoch(2), incarnation }), "it stays known for what it was");
+    assert_eq!(
+        state.life(NodeId(7)),
+        Some(Life { admitted: Epoch(2), incarnation }),
+        "a removed member's incarnation is still recorded"
+    );
     read(&mut state, &admit(7, 2)).unwrap();
     assert!(state.names(NodeId(7)));
 }
@@ -188,11 +193,11 @@ fn what_a_peer_told_holds_until_the_changes_catch_up_and_never_bends_them() {
     assert_eq!((behind.partition_config(G, P), behind.epoch()), (told.clone(), ClusterState::FOUNDED));
     behind.learn(ClusterRow::Learned(PartitionConfig { epoch: Epoch(2), ..told.clone() }));
     assert_eq!(behind.partition_config(G, P), told, "the highest epoch wins");
-    // The change it has not read yet fits what the changes say, not what it was told.
+    // The pending change is validated against the applied changes, not against the learned row.
     read(&mut behind, &write_both([1, 2, 4])).unwrap();
     assert_eq!(behind.partition_config(G, P), told);
     read(&mut behind, &step(Step::UseNew)).unwrap();
-    assert_eq!(behind, reader, "then both are the same value");
+    assert_eq!(behind, reader, "both nodes end with equal metadata");
 
     let n = |change: fn(&mut PartitionConfig)| {
         let mut config = told.clone();
@@ -233,8 +238,8 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
-    /// E1, E2 and E3: equal epochs mean equal clusters, homes are distinct members, a partition moves once at a time;
-    /// and what a node wrote down row by row is what it was.
+    /// Equal epochs mean equal metadata, replicas are on distinct members, and a partition has at most one move in
+    /// progress. The metadata recovered from the persisted rows equals the original.
     #[test]
     fn every_sequence_of_changes_leaves_a_cluster_that_can_be(changes in prop::collection::vec(change(), 0..40)) {
         let mut state = founded(5, vec![keyspace("", 3), keyspace("two/", 2)]);
@@ -251,7 +256,7 @@ proptest! {
                     prop_assert!(config.epoch == ClusterState::FOUNDED || config.is_sound(n));
                     prop_assert!(config.epoch <= state.epoch());
                     for home in config.old.iter().chain(&config.new) {
-                        prop_assert!(state.names(home.node), "a home is a member: {config:?}");
+                        prop_assert!(state.names(home.node), "every replica must be on a member: {config:?}");
                     }
                 }
             }
@@ -266,7 +271,7 @@ proptest! {
 #[test]
 fn while_a_partition_moves_each_region_speaks_for_both_sides() {
     use crate::types::keyspace::Regional::{EachQuorum, LocalOne, LocalQuorum};
-    // 1 and 3 in a, 2 and 4 in b, 5 in c.
+    // Nodes 1 and 3 are in region a, 2 and 4 in b, and 5 in c.
     let place =
         |member: Member| Member { region: ["c", "a", "b", "a", "b"][member.id.0 as usize % 5].into(), ..member };
     let members = (1..=5).map(member).map(place).collect();
@@ -278,9 +283,17 @@ fn while_a_partition_moves_each_region_speaks_for_both_sides() {
         let tally = state.tally((G, P), Need::Regional(level), NodeId(by), is_read);
         tally.map(|tally| tally.is_met_by(acks.iter().copied().map(NodeId)))
     };
-    assert_eq!(enough(&state, EachQuorum, 5, false, &[1, 3]), Some(false), "nobody in b");
-    assert_eq!(enough(&state, EachQuorum, 5, false, &[1, 3, 2]), Some(true), "and none in c, where there is none");
-    assert_eq!(enough(&state, LocalOne, 5, false, &[1, 3, 2]), None, "which therefore decides nothing");
+    assert_eq!(enough(&state, EachQuorum, 5, false, &[1, 3]), Some(false), "region b has not acked");
+    assert_eq!(
+        enough(&state, EachQuorum, 5, false, &[1, 3, 2]),
+        Some(true),
+        "region c has no replicas and needs no ack"
+    );
+    assert_eq!(
+        enough(&state, LocalOne, 5, false, &[1, 3, 2]),
+        None,
+        "a local level is impossible in a region without replicas"
+    );
     assert_eq!(enough(&state, LocalQuorum, 1, false, &[1, 2]), Some(false));
     read(&mut state, &write_both([1, 4, 5])).unwrap();
     for (level, by, is_read, acks, expected) in [
@@ -289,13 +302,17 @@ fn while_a_partition_moves_each_region_speaks_for_both_sides() {
         (EachQuorum, 1, false, &[1, 3, 2, 4, 5], true),
         (LocalQuorum, 1, false, &[1], false),
         (LocalQuorum, 1, false, &[1, 3], true),
-        // The old side has nobody in c: one of it must have what is written there, wherever it is.
+        // The old set has no replica in c, so one of its replicas in any region must take part.
         (LocalQuorum, 5, false, &[5], false),
         (LocalQuorum, 5, false, &[5, 2], true),
         (LocalQuorum, 5, true, &[5], false),
         (LocalQuorum, 5, true, &[5, 2], true),
     ] {
-        assert_eq!(enough(&state, level, by, is_read, acks), Some(expected), "{level:?} by {by}: {acks:?}");
+        assert_eq!(
+            enough(&state, level, by, is_read, acks),
+            Some(expected),
+            "{level:?} coordinated by node {by}: acks {acks:?}"
+        );
     }
 }
 

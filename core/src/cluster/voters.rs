@@ -1,11 +1,11 @@
-//! Who votes on changes of the cluster: a few members, as far from each other as can be.
+//! The Raft voter set: a few members, spread over as many failure domains as possible.
 //!
-//! A committee with a member from each office: whatever burns down takes few of them. The founders' committee follows from the
-//! founding record; later ones are changes like any other, one member more or one fewer at a time, so that a majority of
-//! either has somebody in common.
+//! The spread limits the number of voters that one failure can take down. The initial set is derived from the bootstrap
+//! configuration. Later sets are committed like any other change and add or remove one voter at a time, so that
+//! majorities of the old and the new set intersect.
 //!
-//! A voter is a node in one of its lives: who comes back without its disk has forgotten whom it voted for, and has to be
-//! chosen anew.
+//! A voter is a specific incarnation of a node. A node that rejoins without its disk has forgotten its vote, and must
+//! be added again.
 
 use super::{ChangeError, ClusterRow, ClusterState};
 use crate::types::config::Member;
@@ -13,35 +13,35 @@ use crate::types::id::{Epoch, NodeId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Who may vote: a node, in the life that this change has admitted.
+/// A Raft voter: one incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Voter {
-    /// Which node.
+    /// The node.
     pub node: NodeId,
-    /// The epoch that admitted its life; that of the founding for a founder's first.
+    /// The epoch at which the incarnation was admitted; the bootstrap epoch for a bootstrap member's first incarnation.
     pub life: Epoch,
 }
 
-/// All voters, and since when.
+/// The voter set and the epoch from which it applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
-    /// The change that chose them.
+    /// The epoch of the change that set these voters.
     pub epoch: Epoch,
-    /// In order of their numbers.
+    /// The voters, sorted by id.
     pub all: Vec<Voter>,
 }
 
 impl Voters {
-    /// The most voters that a cluster has: every one of them hears of every change.
+    /// Maximum number of voters. Every change is replicated to all of them.
     pub const LIMIT: usize = 9;
-    /// Those of a founding: enough to lose two.
+    /// Maximum number of voters at bootstrap: enough to tolerate two failures.
     const FOUNDERS: usize = 5;
 
-    /// The founders' committee.
+    /// Returns the initial voter set.
     pub(super) fn founded(members: &[Member]) -> Self {
         let mut chosen: Vec<&Member> = Vec::new();
         while chosen.len() < committee(members.len(), Self::FOUNDERS) {
-            chosen.push(next(members.iter(), &chosen).expect("there are as many members"));
+            chosen.push(next(members.iter(), &chosen).expect("there are at least as many members as voters"));
         }
         let mut all: Vec<Voter> =
             chosen.iter().map(|member| Voter { node: member.id, life: ClusterState::FOUNDED }).collect();
@@ -50,13 +50,14 @@ impl Voters {
     }
 }
 
-/// How many of so many members vote: an even number would lose as many as the odd one below it, and need more to agree.
+/// Returns the number of voters for a cluster size. It is odd: an even number tolerates no more failures than the odd
+/// one below it, and needs a larger majority.
 fn committee(members: usize, most: usize) -> usize {
     let most = members.min(most);
     most - usize::from(most.is_multiple_of(2) && most > 0)
 }
 
-/// Whoever shares a region, zone or rack with the fewest of the chosen.
+/// Returns the member that shares a region, zone or rack with the fewest of those already chosen.
 fn next<'a>(members: impl Iterator<Item = &'a Member>, chosen: &[&Member]) -> Option<&'a Member> {
     let near = |member: &Member| {
         let same = |is: &dyn Fn(&Member) -> bool| chosen.iter().filter(|other| is(other)).count();
@@ -69,35 +70,35 @@ fn next<'a>(members: impl Iterator<Item = &'a Member>, chosen: &[&Member]) -> Op
 }
 
 impl ClusterState {
-    /// Who votes on changes.
+    /// Returns the current voters.
     pub fn voters(&self) -> &[Voter] {
         self.rows.voters.as_ref().map_or(&self.base.voters.all, |voters| &voters.all)
     }
 
-    /// A member as a voter in its present life; `None` for anybody else.
+    /// Returns the voter identity of a member's current incarnation, or `None` for a non-member.
     pub fn as_voter(&self, node: NodeId) -> Option<Voter> {
         let life = self.life(node).map_or(Self::FOUNDED, |life| life.admitted);
         self.names(node).then_some(Voter { node, life })
     }
 
-    /// The next step towards a committee of members in their present lives, `most` of them at most; `None` where nothing is to be done.
-    /// Whoever keeps the minutes now, `keeper`, stays; and nobody comes who is not there.
+    /// Returns the next single-voter step toward a set of at most `voters_max` current members, or `None` if none is
+    /// needed. The `leader` is never removed, and only members that are up are added.
     pub fn next_voters(&self, most: usize, keeper: NodeId, is_there: impl Fn(NodeId) -> bool) -> Option<Vec<Voter>> {
         let voters = self.voters();
         let staying = || self.members().filter(|member| !self.is_leaving(member.id));
         let wanted = committee(staying().count(), most);
         let is_over = |voter: &Voter| self.as_voter(voter.node) != Some(*voter);
-        // Whoever can speak is not sent away while the others could decide nothing without it.
+        // Do not remove a live voter if the remaining live ones would not be a majority.
         let speaks = |voter: &Voter| !is_over(voter) && (voter.node == keeper || is_there(voter.node));
         let others = voters.iter().filter(|voter| speaks(voter)).count().saturating_sub(1);
         let may_go = |voter: &Voter| voter.node != keeper && (!speaks(voter) || 2 * others > voters.len() - 1);
         let mut all = voters.to_vec();
-        // Whoever has gone counts in every majority, and never speaks.
+        // Remove obsolete incarnations first: they count toward every majority but never vote.
         if let Some(at) = voters.iter().position(is_over).filter(|_| voters.len() > 1) {
             all.remove(at);
             return Some(all);
         }
-        // Whoever comes comes before somebody leaves: in between too few might be left.
+        // Add before removing, or too few voters might be left in between.
         let stay = voters.iter().filter(|voter| !self.is_leaving(voter.node)).count();
         let chosen: Vec<&Member> =
             self.members().filter(|member| voters.iter().any(|voter| voter.node == member.id)).collect();
@@ -105,7 +106,7 @@ impl ClusterState {
         let comes = if stay < wanted { next(there, &chosen) } else { None };
         let Some(comes) = comes.and_then(|member| self.as_voter(member.id)) else {
             let leaves = voters.iter().position(|voter| self.is_leaving(voter.node) && may_go(voter));
-            // A leaving keeper sits beside those that stay.
+            // A leaving leader is an extra voter: compare only the staying ones with the target size.
             let last = || voters.iter().rposition(may_go).filter(|_| stay > wanted);
             all.remove(leaves.or_else(last)?);
             return Some(all);
@@ -115,7 +116,7 @@ impl ClusterState {
         Some(all)
     }
 
-    /// One member votes alone, since the others are gone.
+    /// Returns the row that makes one member the only voter, after the others have been lost.
     pub(super) fn left_alone(&self, epoch: Epoch, voter: Voter) -> Result<Vec<ClusterRow>, ChangeError> {
         match self.as_voter(voter.node) == Some(voter) {
             true => Ok([ClusterRow::Voters(Voters { epoch, all: [voter].into() })].into()),
@@ -123,7 +124,7 @@ impl ClusterState {
         }
     }
 
-    /// Whether these can follow the present voters.
+    /// Validates a new voter set against the current one and returns its row.
     pub(super) fn voted(&self, epoch: Epoch, all: &[Voter]) -> Result<Vec<ClusterRow>, ChangeError> {
         let now = self.voters();
         let is_in_order = all.windows(2).all(|pair| pair[0].node < pair[1].node);
@@ -171,7 +172,7 @@ mod tests {
         for (members, voters) in [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (50, 5)] {
             assert_eq!(plain(members).voters().len(), voters, "{members} members");
         }
-        // Most stand in one region, and in one rack of it.
+        // Most members are in one region, and in one rack of it.
         let place = |id: u32| match id {
             1..=6 => ("a", "z", "r1"),
             7 => ("a", "z", "r2"),
@@ -203,11 +204,11 @@ mod tests {
             address: String::new(),
             incarnation: Incarnation(life),
         };
-        // A new life has to be chosen anew.
+        // A new incarnation must be added as a new voter.
         assert_eq!(read(&mut state, &admit(2, 77)), None);
         assert_eq!(settle(&mut state), [vec![1, 3], vec![1, 2, 3]]);
         assert_eq!(state.voters()[1], Voter { node: NodeId(2), life: Epoch(2) });
-        // Four members lose as many as three.
+        // Four voters tolerate no more failures than three.
         assert_eq!(read(&mut state, &admit(4, 78)), None);
         assert_eq!(settle(&mut state), Vec::<Vec<u32>>::new());
         for (id, life) in [(5, 79), (6, 80), (7, 81)] {

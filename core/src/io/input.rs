@@ -1,4 +1,4 @@
-//! Everything the outside world can tell a node.
+//! Inputs: every event that the host can deliver to a node.
 
 use crate::cluster::Change;
 use crate::io::message::Message;
@@ -11,144 +11,147 @@ use crate::types::version::{CausalContext, Version};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One thing that happened to a node.
+/// An event delivered to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input {
-    /// A message arrived from a peer: perhaps late, perhaps twice.
+    /// A message from a peer. It may be delayed or duplicated.
     Message {
-        /// Who the transport says it is from.
+        /// The sender, according to the transport.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// A client asks for something.
+    /// A client request.
     Client {
-        /// Where the answer must go.
+        /// The call to reply to.
         call: CallId,
-        /// What it asks.
+        /// The request.
         request: ClientRequest,
     },
-    /// A change of the cluster is committed. They come in order and without gaps, from the one behind
-    /// [`crate::cluster::ClusterState::epoch`] on; a repeat is harmless, and what comes too early is refused by a notice.
+    /// A committed configuration change. Changes arrive in order and without gaps, starting after
+    /// `ClusterState::epoch`. A duplicate is harmless; a change that arrives too early is rejected with a notice.
     Committed {
-        /// Its place in the order.
+        /// The change's log index.
         epoch: Epoch,
-        /// What it changes.
+        /// The change.
         change: Change,
     },
-    /// Somebody wants a change of the cluster. It is decided later, or never: whoever wants it looks at what the cluster is,
-    /// and asks again.
+    /// A proposed configuration change. It may be committed later or never: the proposer must check the cluster state
+    /// and retry.
     Propose {
-        /// Which.
+        /// The item concerned.
         change: Change,
     },
-    /// Nobody waits for the answer of this call any more.
+    /// The client no longer waits for the reply to this call.
     ClientGone {
-        /// Which call.
+        /// The abandoned call.
         call: CallId,
     },
-    /// A storage operation has ended.
+    /// A storage operation has completed.
     Stored {
-        /// Which.
+        /// The item concerned.
         token: StoreToken,
-        /// How.
+        /// The operation's outcome.
         outcome: StoreOutcome,
-        /// Up to where the log is durable now.
+        /// The position up to which the log is now durable.
         synced: LogPosition,
     },
-    /// Not a byte has come from a peer for a while, whether or not it is connected: a hint, never a proof.
+    /// No bytes have arrived from a peer for a while, whether or not it is connected. This is advisory and does not
+    /// prove a failure.
     PeerLost {
-        /// Which peer.
+        /// The peer.
         peer: NodeId,
     },
     /// Time has passed. Early and extra ticks are harmless.
     Tick,
-    /// The transport has a new connection to a peer, or the peer speaks again: a hint as well.
+    /// The transport has reconnected to a peer, or receives data from it again. Also advisory.
     PeerBack {
-        /// Which peer.
+        /// The peer.
         peer: NodeId,
     },
-    /// The transport has learned what a peer's wall shows: soon after it has met a peer, and about once a second.
+    /// A reading of a peer's wall clock. The transport delivers one soon after connecting, and then about once a
+    /// second.
     PeerWall {
-        /// Which peer.
+        /// The peer.
         peer: NodeId,
-        /// The wall was read at some time within this last span: mostly a round trip.
+        /// The maximum age of the reading, usually one round trip.
         within: Duration,
-        /// What it showed.
+        /// The wall-clock reading.
         wall: WallTime,
     },
-    /// This node is about to stop: should it lead the configuration log, somebody else is asked to, so that nobody has to find out
-    /// that it is gone.
+    /// This node is about to stop. If it is the Raft leader, it transfers leadership, so that the cluster need not wait
+    /// to detect its absence.
     HandOver,
-    /// Somebody wants to know whether copies are the same: this node compares its own with every other home's now, one after
-    /// the other, instead of each when its turn comes.
+    /// Starts anti-entropy now: this node compares its data with each other replica in turn, without waiting for their
+    /// scheduled rounds.
     Compare,
 }
 
-/// What a client asks for.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRequest {
-    /// The client's name for this operation; a retry at the same coordinator that carries it finds its first attempt.
+    /// The client's operation id. A retry with the same id at the same coordinator is matched to the first attempt.
     pub id: Option<OperationId>,
-    /// Which key.
+    /// The key.
     pub key: Key,
-    /// How long the coordinator may take; the configuration's `request_timeout` when absent, never above 60 s.
+    /// The coordinator's time limit, at most 60 s. Defaults to the configured `request_timeout`.
     pub timeout: Option<Duration>,
-    /// How many homes must answer.
+    /// The consistency level.
     pub consistency: Consistency,
-    /// What to do.
+    /// The operation.
     pub command: Command,
 }
 
-/// What to do with a key.
+/// An operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Read it.
+    /// Reads the key.
     Get {
-        /// What the reader has seen, as an earlier answer said: it is never shown less. Homes are asked until they have told of
-        /// all that, or until the time is over.
+        /// The causal context from an earlier reply. The result is never older than it: replicas are queried until
+        /// their responses cover the context or the request times out.
         context: Option<CausalContext>,
-        /// The reader is shown the newest value alone, should there be several: the context that he gets covers none of the others,
-        /// so that a write of his leaves these standing.
+        /// Return only the newest value if there are siblings. The returned context does not cover the other siblings,
+        /// so a write with it leaves them in place.
         newest_only: bool,
     },
-    /// Write a value.
+    /// Writes a value.
     Put {
         /// The value, at most `value_bytes_max` bytes.
         value: Bytes,
-        /// How long it lasts.
+        /// The value's time to live (TTL).
         lasts: Lifetime,
-        /// What the writer had seen, as an earlier answer said: the write buries it.
+        /// The causal context from an earlier reply. The write supersedes everything that it covers.
         context: Option<CausalContext>,
-        /// A retry: the version that an indeterminate answer returned. Only the store phase is repeated.
+        /// For a retry, the version returned with an indeterminate outcome. Only the store phase is repeated.
         presented: Option<Version>,
     },
-    /// Delete it: a write of "nothing", with the same rules.
+    /// Deletes the key by writing a tombstone, under the same rules as a put.
     Delete {
         /// As for a put.
         context: Option<CausalContext>,
         /// As for a put.
         presented: Option<Version>,
     },
-    /// Say anew how long the value lasts that is there. It stays the value of its write: one that is written meanwhile is not
-    /// lost. Answered [`crate::effect::Outcome::Missing`] where there is none, or nothing to take back.
+    /// Changes the TTL of the current value. The value keeps its version, so a concurrent write is not lost. The
+    /// outcome is `Outcome::Missing` if there is no value, or no TTL to remove.
     Expire {
-        /// For so long from now on; for ever if absent.
+        /// The new TTL, counted from now. `None` removes the TTL.
         after: Option<Duration>,
     },
-    /// Look at what is there and write, with nothing in between. Only chains can do that. Answered
-    /// [`crate::effect::Outcome::Changed`] or [`crate::effect::Outcome::Unmet`].
+    /// An atomic conditional write, supported only by chain keyspaces. The outcome is `Outcome::Changed` or
+    /// `Outcome::Unmet`.
     Attempt(Attempt),
 }
 
-/// How long a value lasts. The longest time is a little below 292 years from 1970 on; what would end later never does.
+/// The time to live (TTL) of a value. The latest expiry time is just under 292 years after 1970; a value that would
+/// expire later never expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {
-    /// Until it is replaced.
+    /// The value does not expire.
     #[default]
     Forever,
-    /// So long, from when its write is given its version.
+    /// The value expires this long after the write is assigned its version.
     For(Duration),
-    /// As long as the value that it replaces: that is read first.
+    /// The value keeps the expiry time of the value that it replaces, which is read first.
     AsBefore,
 }

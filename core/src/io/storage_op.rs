@@ -1,6 +1,6 @@
-//! What a node asks of its storage, and what it gets back.
+//! Storage operations that a node issues, their outcomes, and the facts that it persists about itself.
 //!
-//! The words only; [`crate::store`] is the storage that understands them.
+//! This module only defines the types; the store executes the operations.
 
 use crate::cluster::{ClusterRow, ClusterRows, Entry};
 use crate::types::config::Founding;
@@ -15,206 +15,207 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A storage operation. Operations take effect in the order in which they were asked for.
+/// A storage operation. Operations take effect in the order in which they were issued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreOp {
-    /// Read what is durable.
+    /// Reads the durable value of a row.
     Read {
-        /// Which row.
+        /// The row to read.
         row: Row,
     },
-    /// Read rows of a range in order, one piece of it.
+    /// Reads one chunk of a range, in key order.
     Scan {
-        /// Of which range.
+        /// The range of rows.
         range: RowRange,
-        /// Only rows behind this key: where the piece before ended.
+        /// Exclusive start key: the end of the previous chunk.
         after: Option<Bytes>,
-        /// End the piece when it has so many bytes of keys and values; it has at least one row where there is one. Above
-        /// [`SCAN_BYTES_MAX`] it ends there.
+        /// Target size of the chunk in bytes of keys and values, capped at [`SCAN_BYTES_MAX`]. A chunk has at least one
+        /// row if any is left.
         bytes_max: u32,
     },
-    /// Change rows; ends when that is durable. All steps happen or none, a crash in between included: they are one record
-    /// of the log. They lie in one partition of one group, or are about the node's own rows, or both.
+    /// Changes rows and completes when the change is durable. The steps form one log record, so they are atomic even
+    /// across a crash. They may touch one partition of one group, the node's own rows, or both.
     Apply {
-        /// In order; later ones see what earlier ones did.
+        /// The steps, in order. Each sees the effects of the earlier ones.
         steps: Several<Step>,
     },
 }
 
-/// No piece of a scan, and no step of a range deletion, has more bytes of keys and values than this and one row: what an
-/// answer may hold in memory.
+/// Maximum bytes of keys and values in one chunk of a scan or range deletion; a chunk may exceed it by one row. This
+/// bounds the memory of an outcome.
 pub const SCAN_BYTES_MAX: u32 = 1 << 20;
 
-/// One change of an `Apply`.
+/// One step of a [`StoreOp::Apply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Combine what is there with what came ([`Record::joined`]).
+    /// Merges a record into the stored one ([`Record::joined`]).
     Merge {
-        /// Which row; of a kind that holds records.
+        /// The row, which must be of a kind that holds records.
         row: Row,
-        /// What came.
+        /// The incoming record.
         record: Record,
     },
-    /// Make a put an event of its key, here first: see [`crate::version::Siblings::mint`]. A replay makes the same of it, since
-    /// the version was chosen before.
+    /// Assigns a dot to a put, making it a new event of its key that originates on this node (see `Siblings::mint`).
+    /// Log replay gives the same result because the version was chosen beforehand.
     Mint {
-        /// Which row; of a kind that holds records.
+        /// The row, which must be of a kind that holds records.
         row: Row,
-        /// The put. Boxed, since every operation is as large as the largest.
+        /// The put. Boxed to keep the enum small.
         put: Box<Put>,
     },
-    /// Replace what is there.
+    /// Overwrites a row.
     Put {
-        /// Which row; of a kind that holds bytes.
+        /// The row, which must be of a kind that holds bytes.
         row: Row,
-        /// By what.
+        /// The new value.
         value: Bytes,
     },
-    /// Take a row away, if it is there.
+    /// Deletes a row if it exists.
     Delete {
-        /// Which.
+        /// The item concerned.
         row: Row,
     },
-    /// Take rows of a range away in order, a piece of it. A row that comes later is not touched, wherever it stands:
-    /// whoever goes on with the next piece names where this one ended.
+    /// Deletes one chunk of a range, in key order. Rows written afterwards are unaffected, whatever their key. To
+    /// continue, pass the end of this chunk as `after`.
     DeleteRange {
-        /// Of which range.
+        /// The range of rows.
         range: RowRange,
-        /// Only rows behind this key.
+        /// Exclusive start key.
         after: Option<Bytes>,
-        /// As for a scan.
+        /// Chunk size, as for a scan.
         bytes_max: u32,
     },
-    /// Take values away that have ended, in the order in which they did, a piece of them. Whoever wrote a value that ends need
-    /// not say so: the rows of [`RowKind::Expiry`] follow the data by themselves.
+    /// Removes one chunk of expired values, in order of expiry. The store maintains the [`RowKind::Expiry`] index
+    /// itself, so writers need not update it.
     Expire {
-        /// The data of which partition.
+        /// The data range of the partition.
         range: RowRange,
-        /// Those that have ended by then.
+        /// Values that have expired by this time are removed.
         by: Hlc,
-        /// As for a scan, of the rows that say so.
+        /// Chunk size, as for a scan, counted in expiry index rows.
         bytes_max: u32,
     },
-    /// Carry out updates of a chain that all of it holds: what they left comes to stand among the data, and of themselves stubs
-    /// remain, the last [`crate::update::STUBS`].
+    /// Applies chain updates that every chain member holds. Their results are written to the data rows, and the updates
+    /// are reduced to stubs, of which the last `STUBS` are kept.
     Settle {
-        /// The updates of which partition.
+        /// The update range of the partition.
         range: RowRange,
-        /// Only those behind this place.
+        /// Exclusive first sequence number.
         after: u64,
-        /// Up to this one; all of them are there.
+        /// Inclusive last sequence number. All updates up to it must be present.
         up_to: u64,
     },
-    /// Remember a fact about this node itself. Boxed: facts are rare and large, and every operation is as large as one.
+    /// Persists a fact about this node. Boxed because facts are rare and large, and would enlarge every operation.
     Fact(Box<Fact>),
-    /// Wait no longer for what the disk has lost of some partitions: what is left of them can be read from now on, as if the rest
-    /// had never been there. The first step of its operation. Only for copies that do not count.
+    /// Accepts the loss of rows in some partitions: their remaining rows become readable, as if the lost ones had never
+    /// existed. Must be the first step of its operation, and is allowed only for replicas that are out of sync.
     WriteOff(Box<WrittenOff>),
 }
 
-/// Rows that a disk has lost, as it found when it was opened: all between two names, both included, whether anything stood there or
-/// not. Who asks for one of them is refused.
+/// A range of rows that the disk found to be lost when it was opened. Both bounds are inclusive, and the range may
+/// never have held any rows. Requests for a row in the range fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRows {
-    /// Names the loss, among all that the disk knows of.
+    /// Identifies this loss among all losses known to the disk.
     pub number: u32,
-    /// The first of the names: see [`Row::encode`].
+    /// The first encoded row key; see [`Row::encode`].
     pub first: Bytes,
-    /// And the last.
+    /// The last encoded row key.
     pub last: Bytes,
 }
 
 impl LostRows {
-    /// Whether some of a partition's rows may be lost, of whatever kind.
+    /// Returns whether the lost range may include rows of the partition, of any kind.
     pub fn touch(&self, (group, partition): (GroupId, PartitionId)) -> bool {
         RowKind::ALL.into_iter().filter(|kind| !kind.is_own()).any(|kind| {
             let range = RowRange { kind, group, partition }.encode();
-            // All names of a range begin with the same bytes.
+            // All encoded keys of a range share this prefix.
             self.last[..] >= range[..] && self.first[..self.first.len().min(range.len())] <= range[..]
         })
     }
 }
 
-/// What is waited for no longer of what a disk has lost.
+/// The lost rows that a [`Step::WriteOff`] gives up on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrittenOff {
-    /// Of the losses up to this one: what came to light later is another matter.
+    /// The number of the last loss covered. Losses discovered later are unaffected.
     pub up_to: u32,
-    /// The rows of these partitions.
+    /// The partitions whose lost rows are written off.
     pub partitions: Vec<(GroupId, PartitionId)>,
-    /// There are no others of which rows are lost.
+    /// Whether these are all the partitions with lost rows.
     pub is_all: bool,
 }
 
-/// How a storage operation ended.
+/// The outcome of a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreOutcome {
-    /// What a read found.
+    /// The result of a read.
     Found {
-        /// What the row holds, if it is there.
+        /// The row's value, if the row exists.
         value: Option<RowValue>,
     },
-    /// What a scan met.
+    /// The result of a scan.
     Scanned {
-        /// The rows' keys and what they hold, in order.
+        /// Keys and values, in key order.
         rows: Vec<(Bytes, RowValue)>,
-        /// More may follow behind this key; absent at the end of the range.
+        /// The key to resume after, or `None` at the end of the range.
         resume: Option<Bytes>,
-        /// The rows are those of this moment: everything that had ended when the scan was asked for, and nothing later.
+        /// The log position of the snapshot that was read: it includes everything that had completed when the scan was
+        /// issued, and nothing later.
         at: LogPosition,
     },
     /// All steps are durable.
     Applied {
-        /// What each of them did, in their order.
+        /// The result of each step, in order.
         done: Several<Done>,
-        /// Where in the log they stand: a scan of a later moment has seen them.
+        /// The log position of the write. A scan at a later position includes it.
         at: LogPosition,
     },
-    /// It is not known to have happened. What failed on damage may still come to light after a restart, since it is in the
-    /// log: whoever asked must not call it undone.
+    /// The operation is not known to have taken effect. A write that failed on corrupt data is already in the log and
+    /// may still appear after a restart, so it must not be reported as definitely not applied.
     Failed {
-        /// Why.
+        /// The cause.
         error: StoreError,
     },
 }
 
-/// What one step did.
+/// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Done {
-    /// A merge.
+    /// The result of a merge.
     Merged {
-        /// What was held before; [`Summary::ABSENT`] when there was nothing.
+        /// Summary of the previous record, or [`Summary::ABSENT`] if there was none.
         old: Summary,
-        /// What is held now.
+        /// Summary of the resulting record.
         new: Summary,
     },
-    /// A mint.
+    /// The result of a dot assignment.
     Minted(Box<Minted>),
-    /// A put, a deletion, a fact, updates that were carried out, or losses that were written off.
+    /// A put, delete, fact, settle or write-off step completed.
     Written,
-    /// Values that have ended were taken away.
+    /// Expired values were removed.
     Expired {
-        /// How many records had some.
+        /// Number of records that had expired values.
         records: u32,
-        /// When the next value ends that is still there.
+        /// The earliest expiry time among the remaining values.
         next: Option<Hlc>,
     },
-    /// A piece of a range deletion.
+    /// One chunk of a range was deleted.
     Cleared {
-        /// More may follow behind this key; absent at the end of the range.
+        /// The key to resume after, or `None` at the end of the range.
         resume: Option<Bytes>,
     },
 }
 
 impl StoreOp {
-    /// A single step.
+    /// Creates an operation with a single step.
     pub const fn step(step: Step) -> Self {
         Self::Apply { steps: Several::one(step) }
     }
 }
 
 impl Step {
-    /// Where its rows stand.
+    /// Returns the row range that the step affects.
     pub fn range(&self) -> RowRange {
         match self {
             Self::Merge { row, .. } | Self::Mint { row, .. } | Self::Put { row, .. } | Self::Delete { row } => {
@@ -226,130 +227,131 @@ impl Step {
     }
 }
 
-/// Why a storage operation failed.
+/// The cause of a failed storage operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreError {
-    /// No space is left; reads still work, and writes will when there is space again.
+    /// The disk is full. Reads still work, and writes resume once space is freed.
     Full,
-    /// What was read fails its checksum.
+    /// The data read failed its checksum.
     Corrupt,
-    /// The disk refused.
+    /// The disk returned an I/O error.
     Io,
 }
 
 /// A fact about a node itself that must survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fact {
-    /// Who it is, under which founding record, and whether all members know.
+    /// The node's identity, its bootstrap configuration and its membership stage.
     Identity(IdentityRecord),
-    /// How often it has started.
+    /// The node's boot counter.
     Boot(Boot),
-    /// Stamps up to here, and dots below there, may have been given out.
+    /// Upper bounds on the timestamps and dots that may have been issued.
     Leases(Leases),
-    /// A peer's life and latest boot.
+    /// A peer's incarnation and latest boot.
     Peer {
-        /// Which peer.
+        /// The peer.
         peer: NodeId,
-        /// What is known of it.
+        /// The peer's recorded identity.
         known: KnownPeer,
     },
-    /// What has changed in the cluster since its founding.
+    /// Cluster metadata that has changed since bootstrap.
     Cluster(ClusterRow),
-    /// A home has missed something of a partition, which is kept here for it.
+    /// This node holds hints for a replica that missed writes to a partition.
     Hints {
-        /// Which home, of which partition.
+        /// The target replica and partition.
         of: Lacking,
-        /// What is kept.
+        /// The kind of backlog held.
         kept: Kept,
     },
-    /// By what its peers know this disk.
+    /// The value by which peers recognize this disk.
     Lineage(Lineage),
-    /// Whom this node wants to decide on changes of the cluster.
+    /// This node's Raft term and vote.
     Vote(Vote),
-    /// A change of the cluster, decided or not.
+    /// A Raft log entry, committed or not.
     Entry {
-        /// Its place among all changes.
+        /// The entry's log index.
         epoch: Epoch,
-        /// Which.
+        /// The item concerned.
         entry: Entry,
     },
-    /// Since when something has been kept for a home without a break.
+    /// The time since which this node has continuously held hints for a replica.
     HintsSince {
-        /// Which home.
+        /// The target replica.
         home: NodeId,
-        /// By this node's wall.
+        /// The start time, by this node's wall clock.
         since: Hlc,
     },
-    /// So much room is taken, at most, by what is kept of a partition for a home.
+    /// An upper bound on the space used by the hints for one replica and partition.
     HintBytes {
-        /// For whom, and of which partition.
+        /// The target replica and partition.
         of: Lacking,
-        /// Of notes and records.
+        /// Bytes of key-only hints and records.
         bytes: u64,
     },
 }
 
-/// A node's vote in an election of the configuration log.
+/// A node's persistent Raft election state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// The latest that it has heard of.
+    /// The latest term that the node has seen.
     pub term: Term,
-    /// For whom it has voted then.
+    /// The candidate that it voted for in that term.
     pub given_to: Option<NodeId>,
 }
 
-/// By what peers know a disk between two boots that counted: a copy that was put back has another one than the disk itself,
-/// however often it is started.
+/// Identifies a disk to peers between two boots in which the node served. A disk restored from a backup has a different
+/// lineage from the original, however often it is restarted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// Drawn by the first boot after one that counted; 0 before any.
+    /// A random value, generated by the first boot after one that served; 0 before the first boot.
     pub mark: u64,
-    /// Where the log ended then. What is written before a boot counts makes up for nothing that was lost.
+    /// The end of the log when `mark` was generated. Writes made before a boot starts serving do not make up for lost
+    /// ones.
     pub since: LogPosition,
-    /// The latest boot has counted: the next one draws another.
+    /// Whether the latest boot reached the serving state. If so, the next boot generates a new `mark`.
     pub has_counted: bool,
 }
 
 impl Lineage {
-    /// Whether the next boot begins another one.
+    /// Returns whether the next boot starts a new lineage.
     pub(crate) fn is_over(self) -> bool {
         self.has_counted || self.mark == 0
     }
 }
 
-/// What is kept of a partition for a home that lacks something of it.
+/// The kind of hint backlog held for one replica and partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// More than is noted key by key: it needs all that is here.
+    /// The key-only hints are incomplete, so the target needs everything that this node has of the partition.
     pub everything: bool,
-    /// This node stood in for homes: the records stand among its hints, and perhaps nowhere else.
+    /// This node acted as a fallback replica: the records are stored with its hints, and may exist nowhere else.
     pub stands_in: bool,
 }
 
-/// A home that lacks something of a partition.
+/// The target of hints: a replica and the partition whose writes it missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lacking {
-    /// Which home.
+    /// The target replica.
     pub home: NodeId,
-    /// Of which group.
+    /// The partition's placement group.
     pub group: GroupId,
-    /// Which partition of it.
+    /// The partition.
     pub partition: PartitionId,
 }
 
 impl Lacking {
-    /// The name of a fact about it.
+    /// Returns the row key of a fact about this target.
     fn name(self, fact: &[u8]) -> Bytes {
         let (home, partition) = (self.home.0.to_be_bytes(), self.partition.0.to_be_bytes());
         [fact, &home, &[self.group.0], &partition].concat().into()
     }
 }
 
-/// Most facts are shorter, and are written down on the stack.
+/// Size of the stack buffer for encoding facts; most facts fit.
 const FACT_BYTES: usize = 256;
 
 impl Fact {
-    /// The row that it stands in: a later fact about the same thing stands there instead.
+    /// Returns the row that stores this fact. A later fact about the same subject overwrites it.
     pub fn row(&self) -> Row {
         let name = |name: &'static [u8]| Bytes::from_static(name);
         let numbered = |name: &[u8], node: NodeId| Bytes::from([name, &node.0.to_be_bytes()].concat());
@@ -358,7 +360,7 @@ impl Fact {
         }
         RowRange::own(RowKind::Fact).row(match self {
             Self::Vote(_) => name(b"vote"),
-            Self::Entry { .. } => unreachable!("entries stand by themselves"),
+            Self::Entry { .. } => unreachable!("Raft log entries have their own row kind and are handled above"),
             Self::Identity(_) => name(b"identity"),
             Self::Boot(_) => name(b"boot"),
             Self::Lineage(_) => name(b"lineage"),
@@ -371,12 +373,12 @@ impl Fact {
         })
     }
 
-    /// The row of an entry of the configuration log: they stand in their order.
+    /// Returns the row of a Raft log entry. The rows sort in log order.
     pub fn entry_row(epoch: Epoch) -> Row {
         RowRange::own(RowKind::Config).row(Bytes::copy_from_slice(&epoch.0.to_be_bytes()))
     }
 
-    /// Whether a row that holds this stays as it is when `later` comes to stand there.
+    /// Returns whether this stored fact is kept when `later` is written to the same row.
     pub(crate) fn outlasts(&self, later: &Self) -> bool {
         match (self, later) {
             (Self::Cluster(held), Self::Cluster(came)) => held.is_newer_than(came),
@@ -384,68 +386,68 @@ impl Fact {
         }
     }
 
-    /// What its row holds.
+    /// Encodes the fact as a row value.
     pub fn encode(&self) -> Bytes {
         match postcard::to_slice(self, &mut [0; FACT_BYTES]) {
             Ok(bytes) => Bytes::copy_from_slice(bytes),
-            Err(_) => postcard::to_allocvec(self).expect("a fact is plain data").into(),
+            Err(_) => postcard::to_allocvec(self).expect("a fact always serializes").into(),
         }
     }
 
-    /// The fact of a row; `None` for bytes that no fact has.
+    /// Decodes a row value. Returns `None` if the bytes are not a valid fact.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
-/// Who a node is.
+/// A node's persistent identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityRecord {
-    /// Its number among the members.
+    /// The node id.
     pub me: NodeId,
-    /// Its life.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// The cluster's founding record.
+    /// The cluster's bootstrap configuration.
     pub founding: Founding,
-    /// How far it has come with that life: before it is a member it counts for nothing.
+    /// The membership stage of this incarnation. The node does not serve or count toward quorums until it is a member.
     pub stage: IdentityStage,
 }
 
-/// How far a node has come with its life.
+/// The membership stage of an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityStage {
-    /// A founder that not every other founder has remembered yet.
+    /// A bootstrap member that has not yet been durably recorded by every other bootstrap member.
     Founding,
-    /// It asks to be let in: no change of the cluster names this life yet.
+    /// Waiting to be admitted: no configuration change names this incarnation yet.
     Joining,
-    /// It is one of the members.
+    /// A full member.
     Member,
 }
 
-/// What may have been used already: whoever recovers starts above.
+/// Upper bounds on the timestamps and dots that may have been issued. A recovering node starts above them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
-    /// No stamp above this was given out.
+    /// No timestamp above this one has been issued.
     pub hlc: Hlc,
-    /// No dot with this sequence or a higher one was given out.
+    /// No dot with this sequence number or a higher one has been issued.
     pub sequence: u64,
 }
 
-/// What a node remembers of a peer.
+/// The persistent record of a peer's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownPeer {
-    /// Its life.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// Its latest boot.
+    /// The peer's latest boot.
     pub boot: Boot,
     /// The nonce of that boot.
     pub nonce: u64,
 }
 
-/// All facts together: what a node recovers from.
+/// All persisted facts: the state that a node recovers from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurableState {
-    /// Absent on a disk that no node was ever founded on.
+    /// `None` on a disk where no node has been initialized.
     pub identity: Option<IdentityRecord>,
     /// The last boot that was made durable.
     pub boot: Boot,
@@ -453,26 +455,26 @@ pub struct DurableState {
     pub lineage: Lineage,
     /// See [`Leases`].
     pub leases: Leases,
-    /// What is known of the peers.
+    /// The recorded identity of each peer.
     pub peers: BTreeMap<NodeId, KnownPeer>,
-    /// What has changed in the cluster since its founding.
+    /// Cluster metadata that has changed since bootstrap.
     pub cluster: Shared<ClusterRows>,
-    /// Homes for which something is kept here.
+    /// The hint backlog of each target.
     pub hints: BTreeMap<Lacking, Kept>,
-    /// Since when there has been something for each of them.
+    /// For each target replica, the time since which hints have been held for it.
     pub hints_since: BTreeMap<NodeId, Hlc>,
-    /// How much room each of them takes.
+    /// The space used by each target's hints.
     pub hint_bytes: BTreeMap<Lacking, u64>,
     /// See [`Vote`].
     pub vote: Vote,
-    /// Changes of the cluster that need not be decided yet. Those that were read already mean nothing more.
+    /// Raft log entries, not necessarily committed. Entries that have already been applied are obsolete.
     pub entries: BTreeMap<Epoch, Entry>,
-    /// What the disk has lost beside them.
+    /// Row ranges that the disk has lost.
     pub lost: Vec<LostRows>,
 }
 
 impl DurableState {
-    /// Learns a fact; a later one replaces an earlier one of its kind.
+    /// Applies a fact, replacing any earlier fact about the same subject.
     pub fn learn(&mut self, fact: Fact) {
         match fact {
             Fact::Identity(identity) => self.identity = Some(identity),
@@ -503,8 +505,8 @@ impl DurableState {
 impl core::fmt::Display for StoreError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(match self {
-            Self::Full => "no space is left on the disk",
-            Self::Corrupt => "what was read fails its checksum",
+            Self::Full => "no space left on the disk",
+            Self::Corrupt => "data read from the disk failed its checksum",
             Self::Io => "the disk failed",
         })
     }

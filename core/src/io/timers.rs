@@ -1,137 +1,137 @@
-//! The deadlines a node is waiting for. The host only ever needs the soonest one.
+//! A node's timers. The host only needs the earliest deadline.
 //!
-//! Setting a timer that is already set moves it. Timers that are due at once fire in the order of their deadlines, and
-//! equal deadlines in the order of [`Timer`], so that a run never depends on how they were stored.
+//! Setting a timer that is already set moves its deadline. Due timers fire in deadline order, with ties broken by the
+//! order of [`Timer`], so a run never depends on how they are stored.
 
 use crate::types::id::RequestId;
 use crate::types::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
-/// What a node may be waiting for, by the protocol that waits.
+/// A timer, grouped by the protocol that owns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Timer {
-    /// Identity's.
+    /// A timer of the identity protocol.
     Identity(IdentityTimer),
-    /// Configuration's.
+    /// A timer for applying configuration changes.
     Configuration(ConfigurationTimer),
-    /// The coordinator's.
+    /// A coordinator timer.
     Coordinator(CoordinatorTimer),
-    /// Hints'.
+    /// A hinted handoff timer.
     Hints(HintTimer),
-    /// Repair's.
+    /// An anti-entropy timer.
     Repair(RepairTimer),
-    /// Expiry's.
+    /// A TTL expiry timer.
     Expiry(ExpiryTimer),
-    /// The configuration log's.
+    /// A Raft timer.
     ConfigLog(ConfigLogTimer),
-    /// Membership's.
+    /// A SWIM timer.
     Membership(MembershipTimer),
-    /// Refill's.
+    /// A replica rebuild timer.
     Refill(RefillTimer),
-    /// That of moving out.
+    /// A timer for cleaning up moved partitions.
     Vacate(VacateTimer),
-    /// The chains'.
+    /// A chain replication timer.
     Chain(ChainTimer),
-    /// That of what the disk has lost.
+    /// A data-loss handling timer.
     Losses(LossTimer),
 }
 
-/// What identity may be waiting for.
+/// Timers of the identity protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum IdentityTimer {
-    /// When to introduce ourselves again to members that have not accepted this boot yet.
+    /// Resends the introduction to members that have not accepted this boot yet.
     Introduce,
 }
 
-/// What configuration may be waiting for.
+/// Timers for applying configuration changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigurationTimer {
-    /// When to try again to make rows durable that the disk had no room for.
+    /// Retries persisting an entry's rows after the disk was full.
     File,
 }
 
-/// What a coordinator may be waiting for.
+/// Coordinator timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CoordinatorTimer {
-    /// When the wall of a restarted node has caught up with its clock, or more could be known of it: waiting writes try again.
+    /// Retries writes that wait for the clock: the restart hold has ended, or wall-clock trust may have changed.
     Wall,
-    /// When to ask silent homes again, or to end a request whose deadline has come.
+    /// Resends a request to replicas that have not responded, or fails it at its deadline.
     Request(RequestId),
 }
 
-/// What hints may be waiting for.
+/// Hinted handoff timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HintTimer {
-    /// When to look whether a home is back that has missed something.
+    /// Checks whether a replica with pending hints is reachable again.
     Look,
-    /// When to ask for more of what others have kept for this node.
+    /// Requests more of the hints that other nodes hold for this one.
     Answer,
 }
 
-/// What repair may be waiting for.
+/// Anti-entropy timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RepairTimer {
-    /// When to compare this node with the next home.
+    /// Starts a comparison with the next replica.
     Round,
-    /// When to look a second time at what differed.
+    /// Rechecks the differences found.
     LookAgain,
 }
 
-/// What expiry may be waiting for.
+/// TTL expiry timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ExpiryTimer {
-    /// When values may be taken away that have ended.
+    /// Removes expired values.
     Look,
 }
 
-/// What the configuration log may be waiting for.
+/// Raft timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigLogTimer {
-    /// When to stand for election if no leader is heard until then.
+    /// Starts an election unless a message from the leader arrives first.
     Election,
-    /// When to show the others that this leader is still there.
+    /// Sends the leader's heartbeats.
     Heartbeat,
-    /// When to try again to write down what the disk had no room for.
+    /// Retries a log write after the disk was full.
     Write,
 }
 
-/// What membership may be waiting for.
+/// SWIM timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MembershipTimer {
-    /// When to ask others for somebody who does not answer, and when to ask the next one.
+    /// Sends indirect probes for a member that has not responded, or probes the next member.
     Probe,
-    /// When the first suspect has been silent for too long.
+    /// Fires when the earliest suspicion times out.
     Suspects,
-    /// When to tell a few more others what is new.
+    /// Gossips recent updates to a few more members.
     News,
 }
 
-/// What refill may be waiting for.
+/// Replica rebuild timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RefillTimer {
-    /// When to ask again for what a copy lacks that does not count yet.
+    /// Repeats the data requests for out-of-sync replicas.
     Look,
 }
 
-/// What moving out may be waiting for.
+/// Timers for cleaning up moved partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum VacateTimer {
-    /// When to clear what was left behind where partitions have moved away.
+    /// Deletes the local data of partitions that have moved away.
     Look,
 }
 
-/// What chains may be waiting for.
+/// Chain replication timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ChainTimer {
-    /// When to look whether something is left to do, or somebody does not answer.
+    /// Checks for pending work and unresponsive members.
     Look,
 }
 
-/// What whoever has lost something may be waiting for.
+/// Data-loss handling timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LossTimer {
-    /// When to look which copies can be given up, and begun anew.
+    /// Checks which damaged replicas can be abandoned and rebuilt.
     Look,
 }
 
@@ -196,13 +196,13 @@ impl From<HintTimer> for Timer {
     }
 }
 
-/// So many protocols have timers, and none more kinds of them than so many.
+/// Number of protocols with timers. Each has at most `KINDS_MAX` kinds of timer.
 const PROTOCOLS: usize = 12;
 const KINDS_MAX: usize = 3;
 
-/// Where the deadline of a timer is kept.
+/// The location of a timer's deadline.
 enum Slot {
-    /// By protocol and kind.
+    /// Indexed by protocol and kind.
     Single(usize, usize),
     Request(RequestId),
 }
@@ -227,11 +227,12 @@ impl Timer {
     }
 }
 
-/// The table of what is due when.
+/// The set of pending timers.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Timers {
     soonest: BTreeSet<(Instant, Timer)>,
-    /// Invariants ask for these after every input, so they are not searched for among those of all open requests.
+    /// Timers with a single instance. Kept apart from the per-request timers because invariant checks query them after
+    /// every input.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
     requests: BTreeMap<RequestId, Instant>,
 }
@@ -250,7 +251,7 @@ impl Timers {
         self.soonest.insert((at, timer));
     }
 
-    /// Forgets a timer; nothing happens if it is not set.
+    /// Cancels a timer. Does nothing if it is not set.
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
         if let Some(at) = self.take_deadline(timer) {
@@ -265,7 +266,7 @@ impl Timers {
         }
     }
 
-    /// Whether a timer is set.
+    /// Returns whether a timer is set.
     pub fn is_set(&self, timer: impl Into<Timer>) -> bool {
         match timer.into().slot() {
             Slot::Single(protocol, kind) => self.singles[protocol][kind].is_some(),
@@ -273,12 +274,12 @@ impl Timers {
         }
     }
 
-    /// When the soonest timer is due.
+    /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.soonest.first().map(|&(at, _)| at)
     }
 
-    /// Removes and returns the soonest timer that is due.
+    /// Removes and returns the earliest timer that is due.
     pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
         let &(at, timer) = self.soonest.first()?;
         if at > now {
@@ -323,7 +324,7 @@ mod tests {
 
     #[test]
     fn no_two_timers_share_a_slot() {
-        // Whatever two bytes can name is every timer but those of requests, also one that is added later.
+        // Decoding all two-byte encodings yields every timer except the per-request ones, including any added later.
         let names = (0..128).flat_map(|protocol| (0..128).map(move |kind| [protocol, kind]));
         let mut timers = Timers::default();
         for timer in names.filter_map(|name| postcard::from_bytes::<Timer>(&name).ok()) {

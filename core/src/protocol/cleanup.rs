@@ -1,14 +1,14 @@
-//! Moving out: what this node kept of a partition goes once others keep it.
+//! Cleanup: deletes this node's copy of a partition after the partition has moved away.
 //!
-//! A tenant who hands back the keys and then clears the flat. The new homes have everything by then, or the move would not be
-//! complete ([`crate::refill`]). What was noted here for homes that had missed something is brought to them first: this copy may
-//! be the one that the note is about.
+//! The new replicas have all the data by then, or the move would not have completed. Pending hints for the partition
+//! are replayed first, because key-only hints refer to this copy.
 //!
-//! A member that leaves says itself when nothing is left with it: nobody else knows what it keeps in the place of homes that are
-//! away, and perhaps it alone has that. One that will not come back is not waited for.
+//! A leaving member proposes its own removal once it has nothing left. Only it knows which writes it holds as a
+//! fallback for unreachable replicas, and it may have the only copy of them. A member that will not come back is not
+//! waited for.
 //!
-//! State: partitions that are still to be cleared, and the one that storage is busy with. After a restart every partition is
-//! looked at that changes have taken from somebody: to clear what is empty costs next to nothing.
+//! State: the partitions still to be deleted, and the deletion in flight. After a restart, every changed partition that
+//! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
 use crate::cluster::Change;
 use crate::io::storage_op::{Done, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
@@ -24,7 +24,7 @@ use alloc::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// The progress of cleanup on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Vacate {
     left: BTreeSet<Place>,
@@ -34,7 +34,8 @@ pub(crate) struct Vacate {
 impl Vacate {
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let is_others = |place: &Place| shared.cluster.replicas(place.0, place.1).home(shared.me).is_none();
-        // What a peer has told is no news when its change is read later.
+        // Include partitions learned from peers: applying their log entries later does not report them as changed
+        // again.
         let left = shared.cluster.changed_places().chain(shared.cluster.learned_places()).filter(is_others).collect();
         Self { left, busy: None }
     }
@@ -49,7 +50,7 @@ impl Vacate {
                 None => drop(self.left.insert(place)),
                 Some(_) => {
                     if self.left.remove(&place) {
-                        // Some of it may be gone.
+                        // Part of the data may already be deleted.
                         cx.shared.hashes.read_anew(place);
                     }
                 }
@@ -65,7 +66,7 @@ impl Vacate {
         }
     }
 
-    /// `is_needed`: something that was noted for a home of the partition is still to be brought.
+    /// Starts deleting the next partition. `is_needed` returns whether a partition still has hints to replay.
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -80,23 +81,23 @@ impl Vacate {
         self.look_later(cx);
     }
 
-    /// What the cluster is to decide once this node leaves and nothing is left with it. `stands_in`: it keeps writes in the place of
-    /// homes; it takes no more of them since it knows that it leaves.
+    /// Returns the change that removes this node, once it is leaving and has nothing left. `holds_fallback_writes` is
+    /// whether it still holds writes as a fallback; a leaving node accepts no new ones.
     pub(crate) fn goes(cx: &mut Context<'_>, stands_in: bool) -> Option<Change> {
         let node = cx.shared.me;
         let has_handed_over = cx.shared.cluster.has_handed_over(node);
-        sometimes!(cx, has_handed_over && stands_in, "vacate: who leaves keeps something for others yet");
+        sometimes!(cx, has_handed_over && stands_in, "cleanup: a leaving node still holds fallback writes");
         (has_handed_over && !stands_in).then_some(Change::Remove { node })
     }
 
     fn clear(&mut self, cx: &mut Context<'_>, place: Place, after: Option<Bytes>) {
-        // Deletions are not counted one by one: until it is read again, nothing is known of what is held.
+        // Range deletions do not update the Merkle hashes, so the partition must be scanned again.
         cx.shared.hashes.read_anew(place);
         let is_first = after.is_none();
         let clear = |range, after| Step::DeleteRange { range, after, bytes_max: SCAN_BYTES_MAX };
         let mut steps = Several::one(clear(RowRange::data(place.0, place.1), after));
         if is_first && cx.shared.cluster.is_chain(place.0) {
-            // It says what is among the data.
+            // The update log describes the data rows, so it is deleted with them.
             steps.more.push(clear(updates(place.0, place.1), None));
         }
         let token = cx.store(Owner::Vacate, StoreOp::Apply { steps });
@@ -105,40 +106,43 @@ impl Vacate {
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (asked, place) = self.busy.take().expect("storage ends what was asked for, once");
-        assert!(asked == token, "one partition is cleared at a time");
+        let (asked, place) = self.busy.take().expect("each storage operation completes exactly once");
+        assert!(asked == token, "only one partition is cleared at a time");
         cx.shared.clearing = None;
         match outcome {
-            // It has come back meanwhile, and is not this node's to clear; but what was read of it since may have gone.
+            // The partition has moved back and must not be cleared further. Rows scanned in the meantime may have been
+            // deleted.
             _ if !self.left.contains(&place) => {
-                sometimes!(cx, "vacate: a partition comes back while it is cleared");
+                sometimes!(cx, "cleanup: a partition moves back while it is being cleared");
                 cx.shared.hashes.read_anew(place);
             }
             StoreOutcome::Applied { done: Several { first: Done::Cleared { resume: Some(after) }, .. }, .. } => {
                 return self.clear(cx, place, Some(after));
             }
             StoreOutcome::Applied { .. } => {
-                sometimes!(cx, "vacate: a partition that moved away is cleared");
+                sometimes!(cx, "cleanup: a partition that moved away is cleared");
                 self.left.remove(&place);
                 cx.shared.hashes.read_anew(place);
             }
-            // What cannot be read cannot be counted away: it stays until this disk is replaced.
+            // Unreadable rows cannot be deleted; they stay until the disk is replaced.
             StoreOutcome::Failed { error: StoreError::Corrupt } => drop(self.left.remove(&place)),
-            // The log had no room just now: it is tried again.
+            // The log was full; the deletion is retried.
             StoreOutcome::Failed { .. } => {}
-            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a partition was to be cleared"),
+            StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {
+                unreachable!("a range deletion cannot return a read or scan outcome")
+            }
         }
         self.look_later(cx);
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
         let is_woken = || self.busy.is_some() || shared.timers.is_set(VacateTimer::Look);
-        assert!(!self.has_work(shared) || is_woken(), "what was left behind is cleared, and who leaves goes");
+        assert!(!self.has_work(shared) || is_woken(), "pending cleanup needs a deletion in flight or a timer");
     }
 }
 
 marks! {
-    "vacate: a partition comes back while it is cleared",
-    "vacate: a partition that moved away is cleared",
-    "vacate: who leaves keeps something for others yet",
+    "cleanup: a partition moves back while it is being cleared",
+    "cleanup: a partition that moved away is cleared",
+    "cleanup: a leaving node still holds fallback writes",
 }

@@ -1,20 +1,19 @@
-//! How a node comes to know what the cluster is: committed changes from its host, and single partitions from its peers.
+//! Applies cluster configuration: committed changes from the host, and single partition configurations from peers.
 //!
-//! A clerk who files what arrives. Entries are filed one at a time, and a page counts only when it lies in the cabinet:
-//! the rows of a change are made durable first, then the node acts under the new epoch, and until then under the old
-//! one. Storage ends in the order in which it was asked, so by then everything that this node was asked to store before
-//! has ended too: [`crate::effect::ConfigurationNotice::Configured`] is at the same time the node's part in the barrier
-//! that a move waits for.
+//! Entries are applied one at a time. The rows of a change are made durable first; only then does the node switch to
+//! the new epoch. Storage operations complete in order, so by that time everything issued under the old epoch has
+//! completed too. [`ConfigurationNotice::Configured`] is therefore also this node's acknowledgement of the barrier that
+//! a partition move waits for.
 //!
-//! The host passes committed changes in order and without gaps, from [`crate::Node::cluster`]'s epoch on. A repeat
-//! changes nothing; a gap is refused, and the notice says which epoch is wanted. What a peer tells of one partition is
-//! filed by the same hand: a node that is behind learns that one partition and goes on serving.
+//! The host delivers committed changes in order and without gaps, starting after the epoch of [`crate::Node::cluster`].
+//! A duplicate is ignored. A gap is rejected with a notice that names the expected epoch. A partition configuration
+//! received from a peer goes through the same queue, so a lagging node can learn that one partition and keep serving.
 //!
-//! State: what waits to be filed, at most [`WAITING_MAX`] entries, and what is on its way to the disk. Nothing here
-//! survives a crash: the host and the peers tell again.
+//! State: a queue of at most [`QUEUE_MAX`] entries, and the entry being written. Both are lost in a crash; the host and
+//! the peers resend.
 //!
-//! Source: the barrier is that of Scylla's topology coordinator (scylladb#26864: requests of the old epoch ran on after
-//! a barrier that did not wait for them).
+//! The barrier follows Scylla's topology coordinator. See scylladb#26864, where requests from the old epoch kept
+//! running after a barrier that did not wait for them.
 
 use crate::cluster::{Change, ClusterRow, ClusterState, PartitionConfig};
 use crate::io::effect::ConfigurationNotice;
@@ -28,7 +27,7 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// The most entries that wait to be filed. What comes beyond is dropped: whoever sent it will see that it was not taken.
+/// Maximum number of queued entries. Further entries are dropped; the sender sees that they were not applied.
 pub(crate) const WAITING_MAX: usize = 1_024;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -44,12 +43,12 @@ enum Entry {
         known: Epoch,
         change: Change,
     },
-    /// What all changes up to this one have made of the cluster, told by a peer.
+    /// A snapshot from a peer: the cluster state after all changes through `up_to`.
     Caught {
         up: EntryId,
         rows: Vec<ClusterRow>,
     },
-    /// Told by a peer, who wants to hear when it counts.
+    /// One partition's configuration from a peer, which expects a confirmation once it is in effect.
     Learned {
         from: NodeId,
         config: PartitionConfig,
@@ -64,16 +63,16 @@ struct Filing {
     rows: Vec<ClusterRow>,
 }
 
-/// What this node acts under from now on, for the protocols that must know.
+/// The changes that have just taken effect, for the protocols that must react to them.
 #[derive(Debug, Default)]
 pub(crate) struct Reconfigured {
-    /// Partitions whose homes are others now.
+    /// Partitions whose replica set changed.
     pub(crate) partitions: BTreeSet<(GroupId, PartitionId)>,
-    /// Members that came, came back in a new life, or left.
+    /// Members that joined, rejoined with a new incarnation, or left.
     pub(crate) members: Vec<NodeId>,
 }
 
-/// A home acts under an epoch of a partition that it was told of.
+/// A replica's confirmation that it has applied the partition configuration sent to it.
 pub(crate) struct HomeConfigured {
     pub(crate) home: NodeId,
     pub(crate) group: GroupId,
@@ -81,11 +80,11 @@ pub(crate) struct HomeConfigured {
 }
 
 impl Configuration {
-    /// A change is committed.
+    /// Queues a committed change.
     pub(crate) fn on_committed(&mut self, cx: &mut Context<'_>, id: EntryId, known: Epoch, change: Change) {
         let wanted = self.next(cx.shared);
         if id.epoch < wanted {
-            return sometimes!(cx, "configuration: a change is told again");
+            return sometimes!(cx, "configuration: a committed change is delivered twice");
         }
         if id.epoch > wanted || !self.has_room() {
             return cx.notice(ConfigurationNotice::Gap { wanted });
@@ -94,8 +93,8 @@ impl Configuration {
         self.file(cx);
     }
 
-    /// A peer tells what has become of the cluster, to a node that has missed more changes than anybody keeps. It is taken even
-    /// where there is no room: the log hears nothing new until it is filed, and so tells of one at a time.
+    /// Queues a peer's snapshot, for a node that has missed more changes than any peer retains. It is accepted even if
+    /// the queue is full: the Raft log accepts nothing new until the snapshot is applied, so there is at most one.
     pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>, up: EntryId, rows: Vec<ClusterRow>) {
         if up.epoch >= self.next(cx.shared) {
             self.waiting.push_back(Entry::Caught { up, rows });
@@ -103,12 +102,12 @@ impl Configuration {
         }
     }
 
-    /// Whether another change would be taken.
+    /// Returns whether the queue can accept another change.
     pub(crate) fn has_room(&self) -> bool {
         self.waiting.len() < WAITING_MAX
     }
 
-    /// The epoch of the change that comes next.
+    /// Returns the epoch of the next expected change.
     pub(crate) fn next(&self, shared: &NodeState) -> Epoch {
         let entries = self.filing.iter().map(|filing| &filing.entry).chain(&self.waiting);
         let mut read = entries.filter_map(|entry| match entry {
@@ -118,7 +117,7 @@ impl Configuration {
         read.next_back().unwrap_or(shared.cluster.epoch()).next()
     }
 
-    /// A peer knows more of a partition than we do.
+    /// Queues a newer configuration of one partition, received from a peer.
     pub(crate) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, config: PartitionConfig) {
         if !cx.shared.cluster.could_be(&config) {
             return;
@@ -130,13 +129,13 @@ impl Configuration {
         let same = |entry: &Entry| matches!(entry, Entry::Learned { from: by, config: known } if *by == from && *known == config);
         let is_known = self.filing.iter().map(|filing| &filing.entry).chain(&self.waiting).any(same);
         if is_known || self.waiting.len() >= WAITING_MAX {
-            return sometimes!(cx, "configuration: a peer tells again what is on its way to the disk");
+            return sometimes!(cx, "configuration: a peer resends a partition configuration that is already queued");
         }
         self.waiting.push_back(Entry::Learned { from, config });
         self.file(cx);
     }
 
-    /// A home is behind what we know of a partition.
+    /// Sends the current configuration of a partition to a replica that is behind.
     pub(crate) fn on_behind(&mut self, cx: &mut Context<'_>, home: NodeId, group: GroupId, partition: PartitionId) {
         let config = cx.shared.cluster.partition_config(group, partition);
         cx.send(home, Body::Configuration(ConfigurationMessage::Newer { config }));
@@ -161,7 +160,7 @@ impl Configuration {
         }
     }
 
-    /// Makes the rows of the next entry durable, if none are on their way.
+    /// Starts persisting the rows of the next entry, unless a write is already in progress.
     fn file(&mut self, cx: &mut Context<'_>) {
         while self.filing.is_none()
             && let Some(entry) = self.waiting.pop_front()
@@ -175,13 +174,13 @@ impl Configuration {
                     rows
                 }
                 Entry::Caught { rows, .. } => {
-                    sometimes!(cx, "configuration: what has become of the cluster is learned as a whole");
+                    sometimes!(cx, "configuration: the cluster state is installed from a snapshot");
                     rows.clone()
                 }
                 Entry::Learned { from, config } => {
                     let (group, partition) = (config.group, config.partition);
                     if cx.shared.cluster.replicas(group, partition).epoch >= config.epoch {
-                        sometimes!(cx, "configuration: what a peer told is known by now");
+                        sometimes!(cx, "configuration: a queued partition configuration is already known");
                         self.confirm(cx, *from, group, partition);
                         continue;
                     }
@@ -193,12 +192,13 @@ impl Configuration {
         }
     }
 
-    /// The rows of an entry are durable, or could not be made so.
+    /// Handles completion of an entry's write: applies the entry, or schedules a retry if the write failed.
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) -> Reconfigured {
-        let Filing { token: asked, entry, rows } = self.filing.take().expect("storage ends what was asked for, once");
-        assert!(asked == token, "one entry is filed at a time");
+        let Filing { token: asked, entry, rows } =
+            self.filing.take().expect("each storage operation completes exactly once");
+        assert!(asked == token, "only one entry is persisted at a time");
         if !is_durable(&outcome) {
-            sometimes!(cx, "configuration: rows could not be made durable");
+            sometimes!(cx, "configuration: persisting the rows of an entry fails");
             self.waiting.push_front(entry);
             let again = cx.instant() + cx.shared.config.resend_interval;
             cx.shared.timers.set(ConfigurationTimer::File, again);
@@ -209,7 +209,7 @@ impl Configuration {
             match &row {
                 ClusterRow::Partition(config) | ClusterRow::Learned(config) => {
                     let (group, partition, epoch) = (config.group, config.partition, config.epoch);
-                    // A peer told of a newer one while this change was waiting: what is known stays.
+                    // A peer may have sent a newer configuration while this change was queued; the newer one stays.
                     if cx.shared.cluster.replicas(group, partition).epoch < epoch {
                         changed.partitions.insert((group, partition));
                     }
@@ -228,19 +228,19 @@ impl Configuration {
         changed
     }
 
-    /// What the host, the oracles and the peer that told us want to know.
+    /// Emits notices for the host and the oracles, or confirms to the peer that sent the entry.
     fn tell(&mut self, cx: &mut Context<'_>, entry: &Entry, changed: &Reconfigured) {
         match entry {
             Entry::Committed { id, .. } | Entry::Caught { up: id, .. } => {
                 for &node in &changed.members {
-                    let row = cx.shared.cluster.member_row(node).expect("it has just changed");
+                    let row = cx.shared.cluster.member_row(node).expect("a member that just changed has a row");
                     let (address, present) = (row.address.clone(), row.is_member());
                     cx.notice(ConfigurationNotice::Member { node, address, present });
                 }
                 cx.notice(ConfigurationNotice::Configured { epoch: id.epoch });
             }
             Entry::Learned { from, config } => {
-                sometimes!(cx, "configuration: a partition is learned from a peer");
+                sometimes!(cx, "configuration: a partition configuration is learned from a peer");
                 let (group, partition, epoch) = (config.group, config.partition, config.epoch);
                 cx.notice(ConfigurationNotice::Learned { group, partition, epoch });
                 self.confirm(cx, *from, group, partition);
@@ -253,15 +253,18 @@ impl Configuration {
         cx.send(to, Body::Configuration(ConfigurationMessage::Configured { group, partition, epoch }));
     }
 
-    /// The time has come to try the disk again.
+    /// Retries the failed write.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, ConfigurationTimer::File: ConfigurationTimer) {
         self.file(cx);
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.waiting.len() <= WAITING_MAX + 2, "beyond the bound: one that the disk refused, and one snapshot");
+        assert!(
+            self.waiting.len() <= WAITING_MAX + 2,
+            "the queue may exceed its bound only by one failed write and one snapshot"
+        );
         let is_woken = || self.filing.is_some() || shared.timers.is_set(ConfigurationTimer::File);
-        assert!(self.waiting.is_empty() || is_woken(), "what waits to be filed will be");
+        assert!(self.waiting.is_empty() || is_woken(), "queued entries need a write in progress or a retry timer");
     }
 }
 
@@ -270,10 +273,10 @@ fn group_exists(cluster: &ClusterState, group: GroupId, partition: PartitionId) 
 }
 
 marks! {
-    "configuration: a change is told again",
-    "configuration: a partition is learned from a peer",
-    "configuration: a peer tells again what is on its way to the disk",
-    "configuration: rows could not be made durable",
-    "configuration: what a peer told is known by now",
-    "configuration: what has become of the cluster is learned as a whole",
+    "configuration: a committed change is delivered twice",
+    "configuration: a partition configuration is learned from a peer",
+    "configuration: a peer resends a partition configuration that is already queued",
+    "configuration: persisting the rows of an entry fails",
+    "configuration: a queued partition configuration is already known",
+    "configuration: the cluster state is installed from a snapshot",
 }

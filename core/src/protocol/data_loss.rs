@@ -1,23 +1,26 @@
-//! Rows that this node's disk has lost, and what becomes of the copies that they belonged to.
+//! Data-loss handling: replaces a replica whose disk has lost rows.
 //!
-//! A book with pages torn out cannot be lent any more, and nobody may take what is left for all there ever was. So it is struck from
-//! the catalogue first; then what is left of it becomes the beginning of a new one.
+//! A copy with missing rows must not be mistaken for a complete one. It is first marked out of sync; its remaining rows
+//! then become the starting point of a rebuild.
 //!
-//! The disk refuses whatever may have stood where it has lost something, from the moment at which it is opened. For each partition
-//! concerned, one after the other, and each step durable before the next:
+//! From the moment it is opened, the store rejects access to any row in a lost range. For each affected partition the
+//! following steps run in order, each durable before the next:
 //!
-//! 1. The cluster decides that the copy here does not count and begins another life ([`ClusterStep::Out`]). Not while another home is
-//!    away or lacks something itself: a copy with holes is better than none. One that did not count begins anew all the same, since
-//!    the others may remember that it has all they hold. Members of a chain see to that themselves.
-//! 2. The loss is written off ([`Step::WriteOff`]): what is left can be read. It is true, and may be old.
-//! 3. The others bring what is missing ([`crate::refill`]), or all there is where the partition is a chain's, and the copy counts again.
+//! 1. The cluster commits that the local replica is out of sync and starts a new generation ([`ClusterStep::Out`]).
+//!    This waits while another replica is unreachable or out of sync, because an incomplete copy is better than none. A
+//!    replica that was already out of sync starts a new generation too, since the others may have recorded that it has
+//!    all their data. Chain members handle this step themselves.
+//! 2. The loss is written off ([`Step::WriteOff`]), which makes the remaining rows readable. They are valid but may be
+//!    stale.
+//! 3. The other replicas stream the missing data (for a chain partition, all data), and the replica is in sync again.
 //!
-//! Where nobody else has a copy, the loss stays and is refused for ever: no answer is better than a wrong one.
+//! If no other replica exists, access to the lost range fails forever: an error is better than a wrong result.
 //!
-//! State: up to which loss this is about, and what storage is writing off; which partitions are concerned, others have to know
-//! ([`NodeState::lost`]). A restart begins with what the disk still refuses.
+//! State: the number of the newest loss, and the write-off in flight. The affected partitions are in [`NodeState`],
+//! because other protocols need them. After a restart the state is rebuilt from the ranges that the store still reports
+//! as lost.
 //!
-//! Source: riak_kv#679 for what goes wrong where a node goes on under its old name with less than it had.
+//! Source: riak_kv#679 shows what goes wrong when a node keeps its identity after losing data.
 
 use crate::cluster::{COUNTED_TOGETHER, Change, Home, PartitionChange, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
@@ -33,16 +36,16 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// The progress of data-loss handling on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Losses {
-    /// The newest that the disk knew of when it was opened; absent when there is none left.
+    /// The newest loss that the disk reported when it was opened; `None` once no loss is left.
     newest: Option<u32>,
     busy: Option<(StoreToken, WrittenOff)>,
 }
 
 impl Losses {
-    /// Looks which partitions are concerned.
+    /// Determines which partitions the lost ranges affect.
     pub(crate) fn recover(shared: &mut NodeState, lost: &[LostRows]) -> Self {
         if !lost.is_empty() {
             let is_lost = |place: &Place| lost.iter().any(|rows| rows.touch(*place));
@@ -59,7 +62,7 @@ impl Losses {
         self.newest.is_some()
     }
 
-    /// Returns what the cluster is to decide.
+    /// Returns the change to propose, if any, that marks damaged replicas out of sync.
     pub(crate) fn on_timeout(&self, cx: &mut Context<'_>, LossTimer::Look: LossTimer, counts: bool) -> Option<Change> {
         self.look_later(cx);
         let steps = cx.shared.lost.iter().filter(|(place, life)| counts && is_better_given_up(cx, **place, **life));
@@ -78,7 +81,7 @@ impl Losses {
         }
     }
 
-    /// What is waited for no longer.
+    /// Returns the next losses that can be written off, if any.
     pub(crate) fn next(&self, cx: &Context<'_>) -> Option<WrittenOff> {
         let up_to = self.newest.filter(|_| self.busy.is_none())?;
         let (lost, me) = (&cx.shared.lost, cx.shared.me);
@@ -93,9 +96,9 @@ impl Losses {
         (is_all || !partitions.is_empty()).then_some(WrittenOff { up_to, partitions, is_all })
     }
 
-    /// Does it, and in the same step what belongs to it.
+    /// Issues a write-off, atomically with the steps in `more`.
     pub(crate) fn write_off(&mut self, cx: &mut Context<'_>, off: WrittenOff, mut more: Vec<Step>) {
-        // How far a chain had come is no measure any more of what is missing: all of it is brought.
+        // A damaged chain replica's position no longer shows what it is missing. Delete it to force a full transfer.
         let chains = off.partitions.iter().filter(|place| cx.shared.cluster.is_chain(place.0));
         more.extend(chains.map(|place| Step::Delete { row: row_at(updates(place.0, place.1), 0) }));
         let steps = Several { first: Step::WriteOff(Box::new(off.clone())), more };
@@ -104,13 +107,13 @@ impl Losses {
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: &StoreOutcome) {
-        let (asked, off) = self.busy.take().expect("storage ends what was asked for, once");
-        assert!(asked == token, "losses are written off one after the other");
+        let (asked, off) = self.busy.take().expect("each storage operation completes exactly once");
+        assert!(asked == token, "only one write-off is in flight at a time");
         if !is_durable(outcome) {
-            // The disk is failing: it is asked again.
+            // The disk is failing; the write-off is retried.
             return;
         }
-        sometimes!(cx, !off.partitions.is_empty(), "losses: what is left of a copy begins a new one");
+        sometimes!(cx, !off.partitions.is_empty(), "losses: the remains of a damaged replica start a new generation");
         let lost = &mut cx.shared.lost;
         match off.is_all {
             true => (self.newest, *lost) = (None, Default::default()),
@@ -120,12 +123,12 @@ impl Losses {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.has_some() || shared.lost.is_empty(), "what is lost is remembered");
-        assert!(!self.has_some() || shared.timers.is_set(LossTimer::Look), "what is lost is looked after");
+        assert!(self.has_some() || shared.lost.is_empty(), "damaged partitions imply a recorded loss");
+        assert!(!self.has_some() || shared.timers.is_set(LossTimer::Look), "a recorded loss has a timer set");
     }
 }
 
-/// Whether the others can do without this copy, and make another one.
+/// Returns whether the other replicas can serve without this copy, and can rebuild it.
 fn is_better_given_up(cx: &Context<'_>, (group, partition): Place, life: Epoch) -> bool {
     let (shared, me) = (&cx.shared, cx.shared.me);
     let replicas = shared.cluster.replicas(group, partition);
@@ -137,7 +140,7 @@ fn is_better_given_up(cx: &Context<'_>, (group, partition): Place, life: Epoch) 
 }
 
 marks! {
-    "losses: what is left of a copy begins a new one",
+    "losses: the remains of a damaged replica start a new generation",
 }
 
 #[cfg(test)]
@@ -157,9 +160,9 @@ mod tests {
             (2..7).filter(|&partition| lost.touch(place(partition))).collect::<Vec<u16>>()
         };
         assert_eq!(touched(name(RowKind::Data, 3), name(RowKind::Data, 5)), [3, 4, 5]);
-        // Rows of another kind begin with the first partition again.
+        // Rows sort by kind first, so the next kind starts again at the first partition.
         assert_eq!(touched(name(RowKind::Data, 6), name(RowKind::Expiry, 3)), [2, 3, 6]);
-        // A disk that knows nothing of what it had.
+        // The whole disk is lost.
         assert_eq!(touched(Bytes::from_static(&[1]), Bytes::from_static(&[0xff])), [2, 3, 4, 5, 6]);
     }
 }

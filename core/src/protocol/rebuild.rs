@@ -1,19 +1,21 @@
-//! Coming back: a home whose copy of a partition was lost is given another one by the homes that still have theirs.
+//! Replica rebuild: restores a lost copy of a partition from the other replicas.
 //!
-//! A library that has burnt down and is lent the books of its sisters, to copy them. Until the shelves are full nobody is sent
-//! there, but whatever is printed meanwhile is delivered to it as well. How many sisters must have lent all they had follows from
-//! what was promised: of keys that a majority answers for, so many that every majority has one of them; of all others each, since
-//! a single home may have acknowledged a write alone.
+//! Until the rebuild completes, the new copy does not count toward quorums, but it receives all new writes. The number
+//! of sources that must send all their data follows from the keyspace's guarantees. For majority keyspaces the sources
+//! must intersect every majority. For all others every source is needed, because a single replica may have acknowledged
+//! a write alone.
 //!
-//! The home asks for some partitions at a time, in turn; the others see to it that it has all they hold, as they bring what somebody
-//! has missed ([`crate::hints`]): what one of them has brought the next one leaves out, and the home takes no more than leaves it
-//! time for its clients. What a home held when it was asked counts, if it acted under the epoch that made the new copy: by then no
-//! write is done without the new copy having been asked to store it. When enough have said that everything is there, the home
-//! proposes that its copy counts ([`crate::cluster::Step::Count`]), and again until that is decided.
+//! The rebuilding replica requests a limited number of partitions at a time, round-robin. The sources stream their data
+//! through the hinted handoff machinery: each skips what another has already sent, and the receiver throttles the
+//! stream to leave time for its clients. It is enough for a source to send what it held when the request arrived,
+//! provided that it had applied the epoch that created the new copy: from then on, every write is also sent to the new
+//! copy. When enough sources have finished, the replica proposes [`Step::Count`] to mark itself in sync, and repeats
+//! the proposal until it commits.
 //!
-//! State: the partitions whose copy here does not count, and who has brought all of them. A restart asks anew.
+//! State: the partitions being rebuilt here, and the sources that have finished each. After a restart the requests are
+//! sent again.
 //!
-//! Source: riak_kv#679 for what goes wrong where a lost copy is filled and goes on as if it were the old one.
+//! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
 use crate::cluster::{COUNTED_TOGETHER, Change, PartitionChange, Replicas, Stage, Step, sources_needed};
 use crate::io::message::{Body, HintMessage};
@@ -27,28 +29,29 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// So many partitions are asked for at a time.
+/// Maximum number of partitions requested at once.
 const TOGETHER: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Refill {
     empty: BTreeMap<Place, Copy>,
-    /// What was asked for last: one that nobody can fill is in no other's way.
+    /// The last partition requested. The next round starts after it, so that a partition that cannot be rebuilt does
+    /// not block the others.
     last: Option<Place>,
 }
 
-/// A copy that does not count yet.
+/// A local replica that is being rebuilt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Copy {
     life: Epoch,
-    /// Who has brought all that it held.
+    /// The sources that have sent all their data.
     brought_by: BTreeSet<NodeId>,
-    /// When the others are asked again, and how long they are waited for then.
+    /// The time of the next retry, and the backoff to apply after it.
     again: Option<(Instant, Duration)>,
 }
 
 impl Refill {
-    /// Looks through all partitions once.
+    /// Finds the partitions to rebuild by checking all of them once.
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let mut refill = Self::default();
         if !shared.cluster.is_as_founded() {
@@ -58,7 +61,7 @@ impl Refill {
     }
 
     fn look_at(&mut self, shared: &NodeState, place: Place) {
-        // Whoever joins a chain is brought all of it by the chain.
+        // A joining chain member gets its data from the chain protocol.
         if shared.cluster.is_chain(place.0) {
             return;
         }
@@ -74,7 +77,7 @@ impl Refill {
         }
     }
 
-    /// How many partitions have a copy here that does not count yet.
+    /// Returns the number of partitions being rebuilt.
     pub(crate) fn len(&self) -> usize {
         self.empty.len()
     }
@@ -91,7 +94,8 @@ impl Refill {
         }
     }
 
-    /// Asks who has not brought everything; and returns what the cluster is to decide.
+    /// Requests data from the sources that have not finished. Returns the change to propose for completed rebuilds, if
+    /// any.
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -109,7 +113,7 @@ impl Refill {
         let (now, mut asked) = (cx.instant(), Vec::new());
         for (&(group, partition), copy) in turn {
             if cx.shared.lost.contains_key(&(group, partition)) {
-                // What is left of the copy before it cannot be read yet, and nothing can be added to it.
+                // The damaged previous copy cannot be read or written until its loss is written off.
                 continue;
             }
             let replicas = cx.shared.cluster.replicas(group, partition);
@@ -125,7 +129,7 @@ impl Refill {
             if all.len() >= needed && brought >= needed {
                 let step = match moves_here {
                     false => Some(Step::Count { node: cx.shared.me, life: copy.life }),
-                    // Where others come as well, nobody but whoever has sent them knows when all are full.
+                    // If the move has several targets, only its initiator can tell when all of them are complete.
                     true => (replicas.newcomers().count() == 1).then_some(Step::UseNew),
                 };
                 full.extend(step.map(|step| PartitionChange { group, partition, step }));
@@ -140,7 +144,8 @@ impl Refill {
             if now < at {
                 continue;
             }
-            // Whoever was asked knows, unless the word was lost, or came before that of the change which makes this copy.
+            // Retry with backoff: the request may have been lost, or may have arrived before the change that created
+            // this copy.
             asked.push(((group, partition), (now + wait, (wait + wait).min(longest))));
             for source in all.into_iter().filter(|source| !copy.brought_by.contains(source)) {
                 cx.send(source, Body::Hint(HintMessage::Fill { group, partition, life: copy.life }));
@@ -153,30 +158,27 @@ impl Refill {
         (!full.is_empty()).then_some(Change::Partitions(full))
     }
 
-    /// A home has brought all that it held of a partition.
+    /// Records that a source has sent all its data for a partition.
     pub(crate) fn filled(&mut self, cx: &mut Context<'_>, by: NodeId, place: Place, life: Epoch) {
         if let Some(copy) = self.empty.get_mut(&place).filter(|copy| copy.life == life) {
             copy.brought_by.insert(by);
-            sometimes!(cx, "refill: a home has brought all that it held");
+            sometimes!(cx, "rebuild: a source replica has sent all its data");
         }
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(
-            self.empty.is_empty() || shared.timers.is_set(RefillTimer::Look),
-            "a copy that does not count is filled"
-        );
+        assert!(self.empty.is_empty() || shared.timers.is_set(RefillTimer::Look), "a pending rebuild has a timer set");
     }
 }
 
 struct Sources {
-    /// Other homes whose copies count.
+    /// The other in-sync replicas.
     all: Vec<NodeId>,
-    /// So many of them must have brought what they held.
+    /// Number of sources that must send all their data.
     needed: usize,
 }
 
-/// Whether other homes could make up for the loss of this node's copy.
+/// Returns whether the other replicas could rebuild this node's copy.
 pub(crate) fn has_sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> bool {
     let Sources { all, needed } = sources(shared, group, replicas);
     all.len() >= needed
@@ -192,5 +194,5 @@ fn sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> Source
 }
 
 marks! {
-    "refill: a home has brought all that it held",
+    "rebuild: a source replica has sent all its data",
 }

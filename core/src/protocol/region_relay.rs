@@ -1,9 +1,10 @@
-//! Into each other region a write goes once: one home there takes it and hands it on to its neighbours.
+//! Cross-region write relay: a write is sent once to each remote region, where one replica forwards it to the others.
 //!
-//! A parcel for a whole office. One van crosses the ocean and not three; everybody signs for himself, and the signatures go
-//! straight to the sender. What a home hands on is no answer of its neighbours, and it waits for none of them.
+//! This saves cross-region traffic. Every replica acknowledges directly to the coordinator; the relay neither responds
+//! for the others nor waits for them.
 //!
-//! Should it fail to hand it on, nobody is worse off than by a lost message: whoever stays silent is sent the write directly.
+//! A failed relay is no worse than a lost message: the coordinator resends the write directly to any replica that does
+//! not respond.
 //!
 //! State: none.
 
@@ -16,7 +17,8 @@ use crate::types::id::NodeId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Homes in other regions that are to hand a write on, and to whom. Whoever is not named in any list is sent it directly.
+/// Returns the relay for each remote region, with the replicas that it forwards to. A replica that is in none of these
+/// lists gets the write directly.
 pub(crate) fn plan(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeId, Vec<NodeId>> {
     let mut hubs = BTreeMap::new();
     if !cx.shared.cluster.has_regions() {
@@ -27,17 +29,18 @@ pub(crate) fn plan(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeId, Vec<
     let mut regions: BTreeMap<Option<&str>, Vec<NodeId>> = BTreeMap::new();
     for target in tally.silent().filter(|target| target.node == target.stands_for) {
         let region = cluster.region(target.node);
-        // Nobody hands anything on to somebody who is known to be away, nor would he do it himself.
+        // An unreachable replica is neither a relay nor a forwarding target.
         if region != own && cx.shared.liveness.reachable(target.node) {
             regions.entry(region).or_default().push(target.node);
         }
     }
     hubs.extend(regions.into_values().filter(|homes| homes.len() > 1).map(|mut homes| (homes.remove(0), homes)));
-    sometimes!(cx, !hubs.is_empty(), "relay: a write goes into a region once");
+    sometimes!(cx, !hubs.is_empty(), "relay: a write is sent once to a remote region");
     hubs
 }
 
-/// A write has arrived: hands it on, if that is asked for. Returns who waits for the answer, if it is anybody we know.
+/// Forwards an incoming write if its route says so. Returns the coordinator to reply to, or `None` if the coordinator
+/// or the key's keyspace is unknown.
 pub(crate) fn pass(cx: &mut Context<'_>, from: NodeId, asked: &mut ReplicaRequest) -> Option<NodeId> {
     let ReplicaRequest::Store { key, route, .. } = asked else { return Some(from) };
     match core::mem::take(route) {
@@ -46,7 +49,7 @@ pub(crate) fn pass(cx: &mut Context<'_>, from: NodeId, asked: &mut ReplicaReques
         Route::HandOn(homes) => {
             let Place { group, partition, .. } = cx.shared.cluster.place(key)?;
             for home in homes {
-                // Only to who keeps the key: a node is no loudspeaker.
+                // Forward only to replicas of the key, so that a sender cannot use this node to reach arbitrary peers.
                 if cx.shared.cluster.replicas(group, partition).home(home).is_some() {
                     let mut copy = asked.clone();
                     if let ReplicaRequest::Store { route, .. } = &mut copy {
@@ -61,5 +64,5 @@ pub(crate) fn pass(cx: &mut Context<'_>, from: NodeId, asked: &mut ReplicaReques
 }
 
 marks! {
-    "relay: a write goes into a region once",
+    "relay: a write is sent once to a remote region",
 }

@@ -1,14 +1,15 @@
-//! This node's copy of the data: it acknowledges only what is durable, and shows only what is durable.
+//! The replica side of quorum reads and writes. It acknowledges and returns only durable data.
 //!
-//! A notary: what you bring is entered in the book first, and only what stands in the book is read out. A `Store`
-//! becomes a merge, a `Query` a read; storage answers when the merge is on disk, and reads what is on disk. What arrives
-//! late and is covered already changes nothing and is acknowledged all the same, because what covers it is durable here.
+//! A `Store` request becomes a storage merge and a `Query` becomes a read. Storage completes a merge once it is on
+//! disk, and reads only what is on disk. A late write that the stored record already covers changes nothing but is
+//! still acknowledged, because the covering record is durable here.
 //!
-//! What waits for the disk is bounded in bytes: this node's own requests are turned away by the coordinator first, and
-//! beyond [`Config::REPLICA_SHARE`] times that a peer's write is left unanswered, so that its coordinator asks again.
+//! The bytes waiting for the disk are bounded. The coordinator rejects this node's own requests first, at
+//! `waiting_bytes_max`. Beyond [`Config::REPLICA_SHARE`] times that limit, a peer's write is dropped without a reply,
+//! and its coordinator resends it.
 //!
-//! State: for each storage operation under way, whom to answer. Nothing here survives a crash, and nothing needs to:
-//! a coordinator that gets no answer asks again.
+//! State: the requester of each storage operation in flight. It is lost in a crash, which is safe because a coordinator
+//! that gets no reply retries.
 
 use crate::cluster::Place;
 use crate::io::effect::Notice;
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Replica {
-    /// In order of their tokens, which only rise.
+    /// Sorted by token, since tokens only increase.
     pending: VecDeque<(StoreToken, Pending)>,
 }
 
@@ -40,9 +41,9 @@ struct Pending {
     from: NodeId,
     round: Round,
     place: (GroupId, PartitionId),
-    /// When nobody waits for the answer any more.
+    /// The time at which the coordinator stops waiting for the reply.
     deadline: Instant,
-    /// How much of what waits is its.
+    /// This operation's share of `store_bytes_waiting`.
     bytes: usize,
     kind: Kind,
 }
@@ -54,7 +55,7 @@ enum Kind {
 }
 
 impl Replica {
-    /// Whether this node does what it is asked. If not, whoever asks is told why.
+    /// Checks whether this node may serve a request. If not, sends the reason to the coordinator and returns `None`.
     pub(crate) fn on_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -71,12 +72,13 @@ impl Replica {
         }
     }
 
-    /// There is no room for what this node would keep in the place of a home.
+    /// Rejects a write that this node would hold as a fallback, because the hint quota is exhausted.
     pub(crate) fn no_room(cx: &mut Context<'_>, Admitted { from, asked, .. }: &Admitted) {
         refuse(cx, *from, asked.round(), ReplicaRefusal::DiskFull);
     }
 
-    /// Does it; and in the same step what belongs to a record that is kept in the place of homes.
+    /// Issues the storage operation for an admitted request. `more` holds the hint steps of a fallback write, which are
+    /// applied atomically with it.
     pub(crate) fn carry_out(&mut self, cx: &mut Context<'_>, admitted: Admitted, more: Vec<Step>) {
         let Admitted { from, place: place @ (group, partition), asked } = admitted;
         let (round, within) = (asked.round(), asked.within());
@@ -105,33 +107,33 @@ impl Replica {
         let Pending { from, round, place, deadline, bytes, kind } = self.take(token);
         cx.shared.store_bytes_waiting -= bytes;
         if matches!(kind, Kind::Query { .. }) && cx.instant() > deadline {
-            // Nobody waits for it any more.
+            // The coordinator has stopped waiting.
             return;
         }
-        // Whoever moves the partition has counted on this: no home helps to an older quorum once it acts under a newer epoch.
-        // What was stored stays, and its coordinator begins anew with the homes of now.
+        // Partition moves rely on this: once a replica has applied a newer epoch, it never contributes to a quorum of
+        // an older one. The write stays stored, and its coordinator restarts with the current replicas.
         let ((group, partition), cluster) = (place, &cx.shared.cluster);
         if round.epoch < cluster.partition_epoch(group, partition) {
             let refusal = ReplicaRefusal::StaleEpoch { config: cluster.partition_config(group, partition) };
-            sometimes!(cx, "replica: an epoch ended while a request waited for the disk");
+            sometimes!(cx, "replica: the epoch changed while a request waited for the disk");
             return cx.send(from, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }));
         }
         let reply = match (kind, outcome) {
             (Kind::Query { wanted }, StoreOutcome::Found { value }) => {
-                let record = value.map(|value| value.into_record().expect("rows of data hold records"));
-                sometimes!(cx, record.is_none(), "replica: a question about what is absent");
+                let record = value.map(|value| value.into_record().expect("data rows hold records"));
+                sometimes!(cx, record.is_none(), "replica: a read finds no record");
                 let is_deleted = record.as_ref().is_some_and(Record::is_deleted);
-                sometimes!(cx, is_deleted, "replica: a question about what was deleted");
+                sometimes!(cx, is_deleted, "replica: a read finds a tombstone");
                 ReplicaReply::Found { round, found: found(record, wanted) }
             }
             (
                 Kind::Store { sent },
                 StoreOutcome::Applied { done: Several { first: Done::Merged { old, new }, .. }, .. },
             ) => {
-                assert!(new.covers(&sent), "what came is held now");
-                assert!(new.covers(&old), "a merge forgets nothing");
+                assert!(new.covers(&sent), "the merged record must cover the incoming one");
+                assert!(new.covers(&old), "the merged record must cover the previous one");
                 sometimes!(cx, new != sent, "replica: a write arrived after a newer one");
-                sometimes!(cx, new == sent && old == new, "replica: a write arrived again");
+                sometimes!(cx, new == sent && old == new, "replica: a duplicate write arrived");
                 ReplicaReply::Stored { round, held: new }
             }
             (Kind::Query { .. } | Kind::Store { .. }, StoreOutcome::Failed { error }) => {
@@ -141,18 +143,19 @@ impl Replica {
                         ReplicaRefusal::DiskFull
                     }
                     StoreError::Corrupt | StoreError::Io => {
-                        sometimes!(cx, error == StoreError::Corrupt, "replica: a damaged record is refused");
+                        sometimes!(cx, error == StoreError::Corrupt, "replica: a request fails on a corrupt record");
                         ReplicaRefusal::StorageFailed
                     }
                 };
                 ReplicaReply::Refused { round, refusal }
             }
-            (kind, outcome) => unreachable!("{kind:?} cannot end as {outcome:?}"),
+            (kind, outcome) => unreachable!("{kind:?} cannot have the outcome {outcome:?}"),
         };
         cx.send(from, Body::ReplicaReply(reply));
     }
 
-    /// Stores end in the order in which they were asked for and most reads end at once, so it is the first or the last.
+    /// Removes a pending operation. Writes complete in order and most reads complete immediately, so it is usually the
+    /// first or the last.
     fn take(&mut self, token: StoreToken) -> Pending {
         let is = |waiting: Option<&(StoreToken, Pending)>| waiting.is_some_and(|(waiting, _)| *waiting == token);
         let taken = match (is(self.pending.back()), is(self.pending.front())) {
@@ -163,16 +166,16 @@ impl Replica {
                 at.ok().and_then(|at| self.pending.remove(at))
             }
         };
-        taken.expect("storage ends what was asked for, once").1
+        taken.expect("each storage operation completes exactly once").1
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
         let last = self.pending.back().map_or(0, |(token, _)| token.number);
-        assert!(last <= shared.stores_issued, "what is awaited was asked for in this boot");
+        assert!(last <= shared.stores_issued, "every pending operation was issued in this boot");
     }
 }
 
-/// What this node is about to do for a coordinator.
+/// A coordinator's request that this node has agreed to serve.
 pub(crate) struct Admitted {
     pub(crate) from: NodeId,
     pub(crate) place: (GroupId, PartitionId),
@@ -183,13 +186,13 @@ fn refuse(cx: &mut Context<'_>, from: NodeId, round: Round, refusal: ReplicaRefu
     cx.send(from, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }));
 }
 
-/// Bytes that peers' writes may wait in.
+/// Returns the limit on bytes waiting for the disk that applies to peers' writes.
 fn room(config: &Config) -> usize {
     config.waiting_bytes_max.saturating_mul(Config::REPLICA_SHARE)
 }
 
-/// Whether this node may serve the request at all: it acts for the partition under the epoch that the asker decided
-/// under, and under no other. Whoever knows less is told more. Returns where the key's row stands.
+/// Checks that this node may serve a request, and returns the key's partition. The request's epoch must equal the
+/// partition's epoch on this node; on a mismatch, the side that is behind gets the newer configuration.
 fn admit(cx: &mut Context<'_>, from: NodeId, asked: &ReplicaRequest) -> Result<(GroupId, PartitionId), ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
     let Some(Place { keyspace, group, partition }) = cluster.place(asked.key()) else {
@@ -198,32 +201,32 @@ fn admit(cx: &mut Context<'_>, from: NodeId, asked: &ReplicaRequest) -> Result<(
     if let ReplicaRequest::Store { record, .. } = asked
         && matches!(record, Record::Siblings(_)) != (keyspace.rules().versions == Versions::Home)
     {
-        // No peer of ours takes the key for another mode's.
+        // The record type does not match the keyspace's mode; a correct peer never sends this.
         return Err(ReplicaRefusal::NotAHome);
     }
     let replicas = cluster.replicas(group, partition);
     let epoch = asked.round().epoch;
     if epoch < replicas.epoch {
         let config = cluster.partition_config(group, partition);
-        sometimes!(cx, "replica: asked under an older epoch");
+        sometimes!(cx, "replica: a request has a stale epoch");
         return Err(ReplicaRefusal::StaleEpoch { config });
     }
     if epoch > replicas.epoch {
         let current = replicas.epoch;
-        sometimes!(cx, "replica: asked under an epoch that is not durable here yet");
+        sometimes!(cx, "replica: a request has an epoch that is not durable here yet");
         return Err(ReplicaRefusal::Behind { current });
     }
-    // Who is no home keeps what homes have missed, where the keyspace allows that.
+    // Only a non-replica accepts a fallback request, and only in a sloppy keyspace.
     let may = if asked.is_hint() { keyspace.sloppy } else { true };
     if replicas.home(cx.shared.me).is_some() == asked.is_hint() || !may {
         return Err(ReplicaRefusal::NotAHome);
     }
     if let ReplicaRequest::Store { record, stamp: StampRule::Fresh, .. } = asked
         && let Err(ahead) = judge_stamp(cx.now.wall, record.summary().newest().hlc, cx.shared.config.clock_drift_max)
-        // A wall that is not trusted itself judges nobody.
+        // An untrusted wall clock is no basis for rejecting a timestamp.
         && cx.trust() == Trust::Trusted
     {
-        sometimes!(cx, "replica: a write is stamped too far in the future");
+        sometimes!(cx, "replica: a write's timestamp is too far in the future");
         cx.notice(Notice::ClockRefused { peer: from, by_micros: ahead.by_micros });
         return Err(ReplicaRefusal::ClockAhead { by_micros: ahead.by_micros });
     }
@@ -239,14 +242,14 @@ fn found(record: Option<Record>, wanted: Wanted) -> Found {
 }
 
 marks! {
-    "replica: a damaged record is refused",
-    "replica: a question about what is absent",
-    "replica: a question about what was deleted",
+    "replica: a request fails on a corrupt record",
+    "replica: a read finds no record",
+    "replica: a read finds a tombstone",
     "replica: a write arrived after a newer one",
-    "replica: a write arrived again",
-    "replica: a write is stamped too far in the future",
-    "replica: an epoch ended while a request waited for the disk",
-    "replica: asked under an epoch that is not durable here yet",
-    "replica: asked under an older epoch",
+    "replica: a duplicate write arrived",
+    "replica: a write's timestamp is too far in the future",
+    "replica: the epoch changed while a request waited for the disk",
+    "replica: a request has an epoch that is not durable here yet",
+    "replica: a request has a stale epoch",
     "replica: the disk is full",
 }

@@ -1,15 +1,13 @@
-//! Taking away what has ended.
+//! TTL expiry: removes expired values in the background, oldest first.
 //!
-//! A shopkeeper who clears the shelf by the dates on the cartons, oldest first. Nobody waits for him: whoever reads looks at
-//! the date himself. So values may stay a while after they have ended, and must, since the clocks of others may be behind:
-//! only when this node's wall, which a majority agrees with, has passed an end by `clock_drift_max` the value goes. The
-//! key's version stays, as that of a deletion.
+//! Reads check expiry times themselves, so nothing waits for the removal. Expired values must stay for a while, because
+//! other nodes' clocks may be behind: a value is removed only when this node's wall clock agrees with a majority and
+//! has passed the expiry time by `clock_drift_max`. The key's version remains, as a tombstone.
 //!
-//! Which values end when stands in rows of their own, in that order, which follow the data by themselves
-//! ([`crate::store`]). In memory there is one number for each partition, [`crate::first_ends`], which is read from the disk
-//! after a restart.
+//! The store maintains an index of values ordered by expiry time. In memory, `NextExpiry` keeps only the earliest time
+//! per partition, and is reloaded from that index after a restart.
 //!
-//! State: the partitions that were not read yet, and the one that storage is busy with.
+//! State: the partitions whose index has not been read yet, and the storage operation in flight.
 
 use crate::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ExpiryTimer;
@@ -25,10 +23,10 @@ use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of rows that are cleared in one step of the storage, which everybody waits for: some hundred values.
+/// Bytes of index rows processed per storage step: a few hundred values. Other operations wait behind each step.
 const PIECE_BYTES: u32 = 4 << 10;
 
-/// Which partition storage is busy with, and which were not read yet.
+/// The storage operation in flight, and the partitions whose expiry index has not been read yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Expiry {
     busy: Option<(StoreToken, Place)>,
@@ -36,7 +34,7 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// After a restart: values may have ended in any of these partitions.
+    /// Creates the state after a restart, when any of these partitions may hold expired values.
     pub(crate) fn recover(places: impl Iterator<Item = Place>) -> Self {
         Self { busy: None, unread: places.collect() }
     }
@@ -51,21 +49,21 @@ impl Expiry {
         }
         if let Some(place) = self.unread.pop() {
             let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(place.0, place.1) };
-            // They stand in the order of their ends: one is enough.
+            // The index is ordered by expiry time, so the first row is enough.
             let token = cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max: 1 });
             self.busy = Some((token, place));
             return;
         }
         let Some((place, ends)) = cx.shared.first_ends.first() else { return };
         if cx.trust() != Trust::Trusted {
-            sometimes!(cx, "expiry: nothing is taken away by a wall that is not trusted");
+            sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
             return Self::later(cx);
         }
         let by = Hlc::of_wall(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
         if ends > by {
             return cx.shared.first_ends.arm(cx.now, &cx.shared.config, &mut cx.shared.timers);
         }
-        // What is written from now on counts anew.
+        // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
         cx.shared.first_ends.forget(place);
         let step = Step::Expire { range: RowRange::data(place.0, place.1), by, bytes_max: PIECE_BYTES };
         let token = cx.store(Owner::Expiry, StoreOp::step(step));
@@ -78,32 +76,34 @@ impl Expiry {
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (asked, place) = self.busy.take().expect("storage ends what was asked for, once");
-        assert!(asked == token, "one partition at a time");
+        let (asked, place) = self.busy.take().expect("each storage operation completes exactly once");
+        assert!(asked == token, "only one partition is processed at a time");
         match outcome {
             StoreOutcome::Applied { done, .. } => {
-                let Done::Expired { next, .. } = done.first else { unreachable!("values were to be taken away") };
+                let Done::Expired { next, .. } = done.first else {
+                    unreachable!("an expire step must return an `Expired` result")
+                };
                 next.into_iter().for_each(|ends| cx.shared.first_ends.note(place, ends));
             }
             StoreOutcome::Scanned { rows, .. } => {
                 let ends = rows.first().map(|(name, _)| ends_of(name).unwrap_or(Hlc::ZERO));
-                sometimes!(cx, ends.is_some(), "expiry: a partition has values that end when its node starts");
+                sometimes!(cx, ends.is_some(), "expiry: a partition holds values with a TTL at startup");
                 ends.into_iter().for_each(|ends| cx.shared.first_ends.note(place, ends));
             }
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
-                // It has lost something of the partition: what has ended there keeps its room until this node starts again.
+                // The partition has lost rows. Its expired values keep their space until this node restarts.
             }
             StoreOutcome::Failed { .. } => {
                 cx.shared.first_ends.note(place, Hlc::ZERO);
                 return Self::later(cx);
             }
-            StoreOutcome::Found { .. } => unreachable!("no single row was to be read"),
+            StoreOutcome::Found { .. } => unreachable!("expiry issues no single-row reads"),
         }
         self.go_on(cx);
     }
 }
 
 marks! {
-    "expiry: a partition has values that end when its node starts",
-    "expiry: nothing is taken away by a wall that is not trusted",
+    "expiry: a partition holds values with a TTL at startup",
+    "expiry: removal is postponed while the wall clock is untrusted",
 }

@@ -1,19 +1,20 @@
-//! Whether this node's wall can be trusted to stamp new writes.
+//! Clock skew detection: decides whether this node's wall clock can be trusted to timestamp new writes.
 //!
-//! A watch is believed while it agrees with most others in the room, and afterwards, alone, for as long as nobody has
-//! touched its hands. A node compares its wall with the walls of the members. Once a majority, itself included, agrees,
-//! the wall is trusted until it *steps* against the clock that never does (the monotonic one), or until a majority
-//! disagrees. Silence takes no trust away: a node that is cut off goes on stamping.
+//! A node compares its wall clock with those of the other members. Once a majority, including the node itself, agrees,
+//! the wall clock is trusted until it *steps* relative to the monotonic clock or a majority disagrees. Silence does not
+//! revoke trust, so an isolated node keeps issuing timestamps.
 //!
-//! Without trust no new write of an `lww` keyspace is stamped: a stamp from an hour ahead would hide every later write
-//! for an hour, one from an hour behind would itself never be seen. Registers need no wall and are served all the same.
+//! Without trust, new writes to `lww` keyspaces get no timestamp: one that is an hour ahead would hide all later writes
+//! for an hour, and one that is an hour behind would never become visible. Registers do not use the wall clock and are
+//! still served.
 //!
-//! The transport brings what peers' walls show ([`crate::Input::PeerWall`]): each was read somewhere within the last round
-//! trip, so its distance from ours lies in an interval as long. Readings are kept against our monotonic clock, so that a
-//! step of our own wall shows at once, without asking anybody.
+//! The transport delivers peers' wall-clock readings ([`crate::Input::PeerWall`]). Each was taken at some point in the
+//! last round trip, so the offset is known to within an interval of that length. Readings are stored relative to the
+//! local monotonic clock, so a step of the local wall clock is detected immediately, without any messages.
 //!
-//! Bounds, in parts of `clock_drift_max`: walls agree within a quarter, a step is more than a quarter. Homes refuse
-//! stamps that run ahead by more than the whole, so that two trusted walls never refuse each other.
+//! Bounds: two clocks agree if they are within a quarter of `clock_drift_max`, and a step is a change of more than a
+//! quarter. Replicas reject only timestamps that are more than the full `clock_drift_max` ahead, so two nodes with
+//! trusted clocks never reject each other's writes.
 
 use crate::cluster::ClusterState;
 use crate::types::config::Config;
@@ -23,26 +24,26 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// A reading that may be older than this when it comes says nothing.
+/// Maximum uncertainty of a reading. A reading that may be older than this on arrival is ignored.
 const READING_WIDTH_MAX: Duration = Duration::from_secs(1);
-/// How long a reading counts: the transport brings one about each second.
+/// How long a reading stays valid. The transport delivers about one per second.
 const READING_LASTS: Duration = Duration::from_secs(10);
-/// Differences of clocks are held below this, so that no sum of them overflows: some 70,000 years.
+/// Bound on clock offsets, about 70,000 years, so that sums of offsets cannot overflow.
 const LEAD_MAX: i64 = i64::MAX / 4;
 
-/// See the module's page.
+/// Peers' wall-clock readings, and the resulting trust in the local wall clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Walls {
     readings: BTreeMap<NodeId, Reading>,
-    /// How far our wall was ahead of our monotonic clock when a majority last agreed, in microseconds.
+    /// The offset of the local wall clock from the monotonic clock when a majority last agreed, in microseconds.
     agreed: Option<i64>,
-    /// A majority disagrees with our wall.
+    /// Whether a majority disagrees with the local wall clock.
     refuted: bool,
-    /// When this boot began.
+    /// The time of this boot's first input.
     since: Option<Instant>,
 }
 
-/// How far a peer's wall is ahead of our monotonic clock, in microseconds: at least and at most.
+/// Lower and upper bounds on the offset of a peer's wall clock from the local monotonic clock, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Reading {
     at: Instant,
@@ -50,21 +51,21 @@ struct Reading {
     high: i64,
 }
 
-/// Whether new writes may be stamped.
+/// Whether the wall clock may timestamp new writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
     Trusted,
-    /// This boot has just begun, and no majority was heard yet: until then it is worth waiting.
+    /// The node has just started and has no readings from a majority yet. Writes should wait until `until`.
     Unheard {
         until: Instant,
     },
     Doubted(Doubt),
 }
 
-/// How far our wall is ahead of most others, in microseconds, if that is known.
+/// How far the local wall clock is ahead of the peers' median, in microseconds, if known.
 pub(crate) type Doubt = Option<i64>;
 
-/// How far a wall is ahead of a monotonic clock.
+/// Returns the offset of a wall clock from a monotonic clock.
 fn lead(wall: WallTime, monotonic: Instant) -> i64 {
     let number = |micros: u64| i64::try_from(micros).unwrap_or(i64::MAX);
     (number(wall.as_micros()) - number(monotonic.as_micros())).clamp(-LEAD_MAX, LEAD_MAX)
@@ -77,14 +78,14 @@ impl Reading {
     fn middle(&self) -> i64 {
         self.low + self.width() / 2
     }
-    /// Whether the peer's wall may be as near to one of ours as walls that agree are.
+    /// Returns whether the peer's clock may be within `tolerance` of the local one.
     fn agrees(&self, own: i64, near: i64) -> bool {
         self.low - near <= own && own <= self.high + near
     }
 }
 
 impl Walls {
-    /// Whether the wall may stamp new writes. Costs a comparison while nothing is wrong.
+    /// Returns whether the wall clock may timestamp new writes. Takes one comparison in the normal case.
     pub(crate) fn trust(&mut self, now: Now, cluster: &ClusterState, config: &Config) -> Trust {
         let own = lead(now.wall, now.monotonic);
         if self.is_as_agreed(own, config) {
@@ -101,7 +102,7 @@ impl Walls {
         Trust::Doubted(self.doubt(own))
     }
 
-    /// Whether our wall stands to our monotonic clock as it did when a majority agreed.
+    /// Returns whether the wall clock has not stepped since a majority last agreed.
     fn is_as_agreed(&self, own: i64, config: &Config) -> bool {
         self.agreed.is_some_and(|agreed| (own - agreed).abs() <= near(config))
     }
@@ -110,7 +111,7 @@ impl Walls {
         2 * (others + 1) > cluster.members_len()
     }
 
-    /// Counts who agrees with our wall as it is now.
+    /// Drops stale readings and recounts the peers that agree with the local wall clock.
     fn judge(&mut self, now: Now, cluster: &ClusterState, config: &Config) {
         let (own, near) = (lead(now.wall, now.monotonic), near(config));
         self.readings.retain(|peer, reading| now.monotonic <= reading.at + READING_LASTS && cluster.names(*peer));
@@ -124,13 +125,13 @@ impl Walls {
         }
     }
 
-    /// This boot takes its first input, or a later one.
+    /// Records the time of this boot's first input. Later calls have no effect.
     pub(crate) fn begin(&mut self, now: Now) {
         self.since.get_or_insert(now.monotonic);
     }
 
-    /// A peer's wall showed this somewhere within the last `within`. Returns how far it is ahead of ours, in microseconds,
-    /// if that can be said.
+    /// Records a reading of a peer's wall clock, taken at some point in the last `within`. Returns how far that clock
+    /// is ahead of the local one in microseconds, or `None` if the reading is unusable.
     pub(crate) fn told(
         &mut self,
         now: Now,
@@ -145,7 +146,7 @@ impl Walls {
         }
         let low = lead(wall, now.monotonic);
         let came = Reading { at: now.monotonic, low, high: low + within.as_micros() as i64 };
-        // A quick answer says more than a slow one, as long as both can be true.
+        // Keep a much more precise earlier reading, as long as it is consistent with the new one.
         let better = |old: &Reading| {
             let fresh = now.monotonic <= old.at + READING_LASTS;
             fresh && 2 * old.width() < came.width() && old.low <= came.high && came.low <= old.high
@@ -157,7 +158,7 @@ impl Walls {
         Some(self.readings.get(&peer)?.middle() - lead(now.wall, now.monotonic))
     }
 
-    /// How far our wall is ahead of the one in the middle of the others.
+    /// Returns how far the local wall clock is ahead of the peers' median.
     fn doubt(&self, own: i64) -> Doubt {
         let mut others: Vec<i64> = self.readings.values().map(Reading::middle).collect();
         others.sort_unstable();
@@ -165,7 +166,7 @@ impl Walls {
     }
 }
 
-/// The most by which walls agree, and the most that is no step.
+/// Returns the largest offset at which two clocks agree, which is also the largest change that is not a step.
 fn near(config: &Config) -> i64 {
     (config.clock_drift_max.as_micros() / 4) as i64
 }
@@ -188,7 +189,7 @@ mod tests {
         let members = (1..=nodes).map(member).collect();
         ClusterState::founded(Founding::checked(ClusterId(1), members, 16, n, alloc::vec![keyspace]).unwrap())
     }
-    /// So many milliseconds after the start, by a wall that is so far off.
+    /// Returns the time `millis` after the start, with a wall clock that is off by `off` microseconds.
     fn at(millis: u64, off: i64) -> Now {
         let monotonic = Instant::from_micros(millis * 1_000);
         Now { monotonic, wall: wall(millis, off) }
@@ -197,7 +198,8 @@ mod tests {
         WallTime::from_micros((START + off) as u64 + millis * 1_000)
     }
 
-    /// Each row: how far our wall is off, how far those of the peers are that answer, and whether it is trusted.
+    /// Each row has the cluster size, the local clock's error, the errors of the responding peers, and the expected
+    /// trust.
     #[test]
     fn a_wall_is_trusted_while_a_majority_agrees_with_it() {
         let config = Config::default();
@@ -231,15 +233,15 @@ mod tests {
         assert_eq!(
             walls.trust(at(0, 0), &cluster, &config),
             Trust::Unheard { until: Instant::from_micros(1_000_000) },
-            "a start waits"
+            "a starting node waits for readings"
         );
-        assert_eq!(walls.trust(at(1_000, 0), &cluster, &config), Trust::Doubted(None), "not for ever");
+        assert_eq!(walls.trust(at(1_000, 0), &cluster, &config), Trust::Doubted(None), "the wait is bounded");
         walls.told(at(2_000, 0), NodeId(2), MS, wall(2_000, 0), &cluster, &config);
         let day = 24 * 3_600_000;
         assert_eq!(walls.trust(at(day, 100_000), &cluster, &config), Trust::Trusted);
-        assert_eq!(walls.trust(at(day, -HOUR), &cluster, &config), Trust::Doubted(None), "it stepped");
-        assert_eq!(walls.trust(at(day + 1, 0), &cluster, &config), Trust::Trusted, "and back");
-        // Two others say so: the step shows at once, and how long it is.
+        assert_eq!(walls.trust(at(day, -HOUR), &cluster, &config), Trust::Doubted(None), "a step revokes trust");
+        assert_eq!(walls.trust(at(day + 1, 0), &cluster, &config), Trust::Trusted, "stepping back restores trust");
+        // With readings from two peers, a step and its size are detected immediately.
         for peer in [2, 3] {
             walls.told(at(day + 1, 0), NodeId(peer), MS, wall(day, 0), &cluster, &config);
         }
@@ -251,14 +253,14 @@ mod tests {
     fn what_takes_long_proves_little() {
         let (config, cluster, mut walls) = (Config::default(), cluster(3), Walls::default());
         let mut told = |millis, wall| {
-            // Asked at the beginning.
+            // The request was sent at time 0.
             let within = Duration::from_millis(millis);
             walls.told(at(millis, 0), NodeId(2), within, wall, &cluster, &config)?;
             Some(walls.readings[&NodeId(2)].width())
         };
         assert_eq!(told(3_000, wall(0, HOUR)), None);
         told(10, wall(5, 0));
-        assert_eq!(told(900, wall(0, 0)), Some(10_000), "the quicker one is kept");
-        assert_eq!(told(900, wall(0, HOUR)), Some(900_000), "unless the peer's wall has stepped");
+        assert_eq!(told(900, wall(0, 0)), Some(10_000), "the more precise reading is kept");
+        assert_eq!(told(900, wall(0, HOUR)), Some(900_000), "an inconsistent reading replaces it");
     }
 }

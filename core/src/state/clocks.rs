@@ -1,8 +1,8 @@
-//! What this node may do by its clocks: whether its wall stamps new writes ([`crate::walls`]), what it may give out
-//! ([`crate::stamps`]), and what peers' clocks say.
+//! Clock handling shared by the protocols: wall-clock trust, timestamp leases and peers' clock readings.
 //!
-//! A harbour master who sets his watch: he looks at the other towers before he writes a time into the book, and a watch
-//! that has run away he sets back in front of witnesses.
+//! A node compares its wall clock with those of its peers before using it to timestamp writes. While the wall clock is
+//! untrusted, the hybrid logical clock (HLC) advances only by logical ticks. An HLC that has run far ahead is set back
+//! once the wall clock is trusted.
 //!
 //! State: none of its own.
 
@@ -16,7 +16,7 @@ use crate::types::time::{Duration, WallTime};
 use crate::types::version::Hlc;
 
 impl Context<'_> {
-    /// Whether new writes may be stamped by this node's wall. Whoever watches is told when that changes.
+    /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn trust(&mut self) -> Trust {
         let NodeState { walls, cluster, config, .. } = &mut *self.shared;
         let trust = walls.trust(self.now, cluster, config);
@@ -27,39 +27,40 @@ impl Context<'_> {
         };
         let told = self.shared.trust_told;
         if told != Some(is_trusted) {
-            sometimes!(self, !is_trusted, "clocks: this node's wall is not trusted");
-            sometimes!(self, is_trusted && told.is_some(), "clocks: this node's wall is trusted again");
+            sometimes!(self, !is_trusted, "clocks: the local wall clock is not trusted");
+            sometimes!(self, is_trusted && told.is_some(), "clocks: the local wall clock is trusted again");
             self.shared.trust_told = Some(is_trusted);
             self.notice(ClockNotice::Trust { is_trusted, ahead_micros });
         }
         trust
     }
 
-    /// A peer's wall showed this at some time within the last `within`. True if writes that wait for a trusted wall may
-    /// go on.
+    /// Records a reading of a peer's wall clock, taken at some point in the last `within`. Returns true if writes that
+    /// are waiting for a trusted wall clock may proceed.
     pub(crate) fn hear_wall(&mut self, peer: NodeId, within: Duration, wall: WallTime) -> bool {
-        assert!(peer != self.shared.me, "nobody is his own witness");
+        assert!(peer != self.shared.me, "a node cannot check its wall clock against itself");
         let NodeState { walls, cluster, config, .. } = &mut *self.shared;
         let Some(ahead_micros) = walls.told(self.now, peer, within, wall, cluster, config) else {
-            sometimes!(self, "clocks: what a peer's wall showed says nothing");
+            sometimes!(self, "clocks: a peer's wall-clock reading is unusable");
             return false;
         };
         self.notice(ClockNotice::Offset { peer, ahead_micros });
         let is_trusted = self.trust() == Trust::Trusted;
         if is_trusted {
-            // A clock that has run away goes back now and does not wait for a write.
+            // Set a runaway HLC back now instead of waiting for the next write.
             self.set_clock_back();
         }
         is_trusted
     }
 
-    /// The wall as stamps may use it: one that is not trusted shows nothing, and the hybrid clock only counts.
+    /// Returns the wall-clock time to use for timestamps. It is zero while the wall clock is untrusted, so the HLC
+    /// advances only by logical ticks.
     pub(crate) fn stamping_wall(&mut self) -> WallTime {
         if self.trust() == Trust::Trusted { self.now.wall } else { WallTime::default() }
     }
 
-    /// What time it is where it matters whether a value has ended: by this node's wall, and while that is in doubt by most
-    /// others, if they are known.
+    /// Returns the current time for TTL checks: the local wall clock or, while that is in doubt, the time according to
+    /// the majority of peers, if known.
     pub(crate) fn time(&mut self) -> Hlc {
         let ahead = match self.trust() {
             Trust::Doubted(Some(ahead)) => ahead,
@@ -68,9 +69,9 @@ impl Context<'_> {
         Hlc::of_wall(WallTime::from_micros(self.now.wall.as_micros().saturating_add_signed(-ahead)))
     }
 
-    /// Asks for a longer lease of stamps and dots when it is time.
+    /// Persists an extension of the timestamp and dot leases if one is due.
     pub(crate) fn renew_stamps(&mut self, wall: WallTime) {
-        // A wall that shows nothing sets no clock back.
+        // An untrusted wall clock is passed as zero and must not set the HLC back.
         if wall == self.now.wall {
             self.set_clock_back();
         }
@@ -80,18 +81,18 @@ impl Context<'_> {
         }
     }
 
-    /// Under a trusted wall a clock that has run away goes back, once the lower bound is durable. That is told before:
-    /// after a crash nobody would know.
+    /// Sets a runaway HLC back; the wall clock must be trusted. The change takes effect once the lowered bound is
+    /// durable. The notice is emitted first, because a crash could otherwise leave the change unreported.
     fn set_clock_back(&mut self) {
         let NodeState { stamps, config, .. } = &mut *self.shared;
         if let Some((by, leases)) = stamps.set_back(self.now, config) {
-            sometimes!(self, "clocks: a hybrid clock that had run away is set back");
+            sometimes!(self, "clocks: a runaway HLC is set back");
             self.notice(ClockNotice::SetBack { by_micros: by.as_micros() });
             self.persist(Owner::Stamps, Fact::Leases(leases));
         }
     }
 
-    /// The lease that was asked for has ended: true if stamps and dots may be given out under it.
+    /// Handles completion of a lease write. Returns true if timestamps and dots may be issued under the new lease.
     pub(crate) fn lease_ended(&mut self, outcome: &StoreOutcome) -> bool {
         let durable = is_durable(outcome);
         if durable {
@@ -102,20 +103,20 @@ impl Context<'_> {
         durable
     }
 
-    /// Follows a peer's hybrid clock, unless it runs too far ahead.
+    /// Advances the HLC to a peer's reading, unless that reading is too far ahead.
     pub(crate) fn observe(&mut self, peer: NodeId, clock: Hlc) {
         let NodeState { stamps, config, .. } = &mut *self.shared;
         if let Err(ahead) = stamps.observe(self.now.wall, clock, config) {
-            sometimes!(self, "clocks: a peer's hybrid clock is too far ahead");
+            sometimes!(self, "clocks: a peer's HLC is too far ahead");
             self.notice(Notice::ClockRefused { peer, by_micros: ahead.by_micros });
         }
     }
 }
 
 marks! {
-    "clocks: a hybrid clock that had run away is set back",
-    "clocks: a peer's hybrid clock is too far ahead",
-    "clocks: this node's wall is not trusted",
-    "clocks: this node's wall is trusted again",
-    "clocks: what a peer's wall showed says nothing",
+    "clocks: a runaway HLC is set back",
+    "clocks: a peer's HLC is too far ahead",
+    "clocks: the local wall clock is not trusted",
+    "clocks: the local wall clock is trusted again",
+    "clocks: a peer's wall-clock reading is unusable",
 }

@@ -1,4 +1,4 @@
-//! What a protocol may see and touch beyond its own state.
+//! Node state shared by all protocols, and the [`Context`] through which they access it and emit effects.
 
 use crate::cluster::ClusterState;
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
@@ -28,63 +28,67 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 use serde::{Deserialize, Serialize};
 
-/// State that outlives one input; borrowed by every protocol through [`Context`].
+/// Shared state that persists between inputs. Every protocol borrows it through [`Context`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeState {
     pub(crate) me: NodeId,
     pub(crate) sender: Sender,
     pub(crate) config: Config,
-    /// What this node acts under: members, homes, epochs.
+    /// The cluster metadata in effect on this node: members, replica sets and epochs.
     pub(crate) cluster: ClusterState,
-    /// The founding record's, which every introduction carries: reckoned once, since it reads all members.
+    /// Fingerprint of the bootstrap configuration, sent in every introduction. Cached because computing it reads all
+    /// members.
     pub(crate) fingerprint: u64,
-    /// Boots of peers that we accept messages from: identity decides, whoever must name one looks.
+    /// The incarnation and boot of each peer whose messages are accepted. Written by the identity protocol, read by the
+    /// others.
     pub(crate) accepted: BTreeMap<NodeId, (Incarnation, Boot)>,
     pub(crate) stamps: Stamps,
     pub(crate) walls: Walls,
-    /// Whether the host was told that the wall is trusted, or not.
+    /// The wall-clock trust status last reported to the host, if any.
     pub(crate) trust_told: Option<bool>,
-    /// Who is there, as far as is known.
+    /// This node's view of which peers are reachable.
     pub(crate) liveness: Liveness,
-    /// Under which this node answers for chains.
+    /// The read lease under which this node serves chain reads.
     pub(crate) lease: Lease,
     pub(crate) timers: Timers,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) stores_issued: u64,
-    /// Bytes of writes that storage has not ended. The replica counts, the coordinator's admission looks.
+    /// Bytes of writes issued to storage and not yet completed. Updated by the replica, read by the coordinator's
+    /// admission control.
     pub(crate) store_bytes_waiting: usize,
-    /// What this node holds, in sums.
+    /// Merkle hashes of this node's data.
     pub(crate) hashes: Hashes,
-    /// The partition whose old copy storage is clearing: nobody may read what is still there of it.
+    /// The partition whose old copy storage is deleting. Its remaining rows must not be read.
     pub(crate) clearing: Option<Place>,
-    /// Partitions of which this disk has lost something, and the life of the copy that did: see [`crate::losses`].
+    /// Partitions that have lost rows on this disk, each with the generation of the affected copy.
     pub(crate) lost: BTreeMap<Place, Epoch>,
-    /// When the first value of each partition ends.
+    /// The earliest expiry time in each partition.
     pub(crate) first_ends: FirstEnds,
-    /// What this node says to itself: heard before the input ends, never on any network.
+    /// Messages from this node to itself. They are handled within the current input and never reach the network.
     pub(crate) to_self: VecDeque<ToSelf>,
 }
 
-/// What a node says to itself.
+/// A message from a node to itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ToSelf {
-    /// What it would send to others as well.
+    /// An ordinary message, of the kind also sent to peers.
     Message(Body),
-    /// A put is minted here in the place of all its homes, which has to be noted in the same step.
+    /// A put that this node assigns a dot to as a fallback for all its replicas. The hints must be written in the same
+    /// storage operation.
     Mint { request: RequestId, version: Version, held: Held },
 }
 
-/// A record that is to be kept in the place of homes that lack it.
+/// A record to hold as a fallback for replicas that missed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Held {
     pub(crate) place: (GroupId, PartitionId),
     pub(crate) key: Key,
-    /// Of its values.
+    /// Size of the record's values.
     pub(crate) bytes: usize,
     pub(crate) homes: Vec<NodeId>,
 }
 
-/// One input's view of the node: the time, the shared state, and the buffer of effects.
+/// A protocol's access to the node during one input: the time, the shared state and the effect buffer.
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) shared: &'a mut NodeState,
@@ -93,17 +97,17 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The monotonic clock.
+    /// Returns the monotonic clock reading.
     pub(crate) fn instant(&self) -> Instant {
         self.now.monotonic
     }
 
-    /// Whoever creates write events here.
+    /// Returns the actor id for write events created on this node.
     pub(crate) fn actor(&self) -> Actor {
         Actor { node: self.shared.me, incarnation: self.shared.sender.incarnation }
     }
 
-    /// Sends to a peer, or hands to ourselves before the input ends.
+    /// Sends a message to a peer. A message to this node itself is handled within the current input.
     pub(crate) fn send(&mut self, to: NodeId, body: Body) {
         if to == self.shared.me {
             self.shared.to_self.push_back(ToSelf::Message(body));
@@ -115,11 +119,11 @@ impl Context<'_> {
         self.effects.push(Effect::Send { to, message });
     }
 
-    /// Asks storage for something; the token comes back with the outcome.
+    /// Issues a storage operation. The returned token comes back with the outcome.
     pub(crate) fn store(&mut self, owner: Owner, op: StoreOp) -> StoreToken {
         self.shared.stores_issued += 1;
         let token = StoreToken { owner, number: self.shared.stores_issued };
-        // The copies of a chain are compared by the places of its updates.
+        // Chain replicas are compared by update sequence number, not by Merkle hash.
         if owner != Owner::Chain {
             self.shared.hashes.issued(token, &op);
         }
@@ -136,55 +140,57 @@ impl Context<'_> {
         self.store(owner, StoreOp::step(Step::Fact(Box::new(fact))))
     }
 
-    /// Makes facts durable, all of them or none.
+    /// Makes several facts durable atomically.
     pub(crate) fn persist_all(&mut self, owner: Owner, facts: impl Iterator<Item = Fact>) -> StoreToken {
         let steps = Several::of(facts.map(|fact| Step::Fact(Box::new(fact))).collect())
-            .expect("there is something to make durable");
+            .expect("there is at least one fact to persist");
         self.store(owner, StoreOp::Apply { steps })
     }
 
-    /// Answers a call.
+    /// Replies to a client call.
     pub(crate) fn reply(&mut self, call: CallId, response: ClientResponse) {
         self.effects.push(Effect::Reply { call, response });
     }
 
-    /// Tells whoever watches.
+    /// Emits a notice for observers.
     pub(crate) fn notice(&mut self, notice: impl Into<Notice>) {
         self.effects.push(Effect::Notice(notice.into()));
     }
 
-    /// Tells whoever follows each request, if anybody does.
+    /// Emits a per-request notice, if the host has enabled request tracing.
     pub(crate) fn account<N: Into<Notice>>(&mut self, notice: impl FnOnce() -> N) {
         if self.effects.follow_requests() {
             self.notice(notice());
         }
     }
 
-    /// A rare branch was taken: see [`crate::reach`].
+    /// Records that a coverage point was reached.
     pub(crate) fn sometimes(&mut self, mark: Mark) {
         if self.effects.follow_requests() {
             self.notice(Notice::Mark(Cow::Borrowed(mark.words)));
         }
     }
 
-    /// A number from the node's own stream.
+    /// Returns the next number from the node's RNG.
     pub(crate) fn draw(&mut self) -> u64 {
         self.shared.rng.next_u64()
     }
 
-    /// How much of our log is durable, as peers are told.
+    /// Updates the durable log position that is advertised to peers.
     pub(crate) fn synced(&mut self, position: LogPosition) {
         let before = self.shared.sender.position;
-        assert!(position >= before, "a synced position never goes back");
+        assert!(position >= before, "the durable log position never decreases");
         self.shared.sender.position = position;
     }
 }
 
-/// Whether a fact that was to be made durable is.
+/// Returns whether the write of a fact succeeded.
 pub(crate) fn is_durable(outcome: &StoreOutcome) -> bool {
     match outcome {
         StoreOutcome::Applied { .. } => true,
         StoreOutcome::Failed { .. } => false,
-        StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => unreachable!("a fact was to be made durable"),
+        StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {
+            unreachable!("persisting a fact cannot return a read or scan outcome")
+        }
     }
 }

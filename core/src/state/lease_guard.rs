@@ -1,16 +1,17 @@
 //! Keeps read leases safe when nodes have different `lease` or `election_timeout` settings.
 //!
 //! The holder of a lease, the leader that grants it, the voters and the next leader each use their own settings, so a
-//! lease is safe only among nodes whose settings are equal. [`crate::config_log`] enforces that:
+//! lease is safe only among nodes whose settings are equal. The Raft module enforces that:
 //!
-//! 1. A leader grants a lease only if the requester and all voters have its settings, and a node accepts one only from a
-//!    leader that has its settings. Without a lease, a read is confirmed with the other replicas of the chain.
+//! 1. A leader grants a lease only if the requester and all voters have its settings, and a node accepts one only from
+//!    a leader that has its settings. Without a lease, a read is confirmed with the other replicas of the chain.
 //! 2. While a lease may be outstanding, a voter ignores candidates with other settings, and a leader neither transfers
 //!    leadership to such a voter nor changes a voter set that contains one.
 //!
-//! Settings are compared in the introduction that starts every boot: the low half of the boot nonce is a hash of its high
-//! half and the two settings. A node hears only from boots that it has accepted, so the result is never stale. This needs
-//! no new message, which release 0.1.0 would reject; a peer of that release counts as having other settings.
+//! Settings are compared in the introduction that starts every boot: the low half of the boot nonce is a hash of its
+//! high half and the two settings. A node handles messages only from boots that it has accepted, so the result is never
+//! stale. This needs no new message, which release 0.1.0 would reject; a peer of that release counts as having other
+//! settings.
 //!
 //! The state is volatile. After a restart a node assumes that leases under its current settings are outstanding. A host
 //! that changes the settings must first wait for [`Config::lease_horizon`] of the old ones.
@@ -24,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const HASH_BITS: u64 = 0xffff_ffff;
 
-/// Which peers have other settings, and how long leases may be outstanding.
+/// The peers with other settings, and the time until which leases may be outstanding.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LeaseGuard {
     /// False only in a node recorded by release 0.1.0, which must replay as it ran.
@@ -44,7 +45,7 @@ impl LeaseGuard {
         Ok(Self::deserialize(from).unwrap_or_default())
     }
 
-    /// The nonce for a boot with these settings.
+    /// Returns the nonce for a boot with these settings.
     pub(crate) fn boot_nonce(&self, random: u64, config: &Config) -> u64 {
         if !self.is_enabled {
             return random;
@@ -76,7 +77,7 @@ impl LeaseGuard {
         self.outstanding_until = self.outstanding_until.max(until);
     }
 
-    /// Whether `peer`, as leader, could evict a replica whose lease is still valid.
+    /// Returns whether `peer`, as leader, could evict a replica whose lease is still valid.
     pub(crate) fn is_unsafe_leader(&self, peer: NodeId, now: Instant) -> bool {
         self.is_mismatched(peer) && now < self.outstanding_until
     }

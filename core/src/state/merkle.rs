@@ -1,18 +1,17 @@
-//! Sums of what this node holds of each partition: two homes can tell in a few bytes whether they hold the same.
+//! Merkle hashes for anti-entropy: two replicas can check in a few bytes whether their copies of a partition are equal.
 //!
-//! Two grocers who weigh their shelves before they count tins. What is held of a key has a number that follows from the key
-//! and from what was seen of it. A partition's keys fall into 256 *leaves* by their hash; a leaf is all its numbers together,
-//! bit by bit, and the *root* all leaves. So a write takes the old number out and puts the new one in, and needs to know of
-//! no other key.
+//! Each key has an *entry hash*, computed from the key and its version summary. A partition's keys are assigned to 256
+//! *leaves* by key hash. A leaf is the XOR of its entry hashes and the *root* is the XOR of all leaves. A write
+//! therefore XORs the old entry hash out and the new one in, without reading any other key.
 //!
-//! The sums are kept in memory and follow the disk: each operation on data passes here when it is asked for and when it has
-//! ended. After a restart they are read from the disk once more, in pieces, while writes go on. What a piece has seen
-//! already must not be counted again when its end is told, so every end says where in the log it stands.
+//! The hashes are kept in memory and track the disk: every data operation is reported here when it is issued and when
+//! it completes. After a restart they are rebuilt by scanning the disk in chunks while writes continue. A write that a
+//! chunk already includes must not be counted again on completion, so every completion carries its log position.
 //!
-//! State: the sums, and the writes that storage has not ended.
+//! State: the hashes, and the writes that storage has not completed.
 //!
-//! Sources: Merkle, *A Digital Signature Based on a Conventional Encryption Function* (1987); Bellare, Micciancio, *A New
-//! Paradigm for Collision-Free Hashing: Incrementality at Reduced Cost* (1997), for sums that know no order.
+//! Sources: Merkle, *A Digital Signature Based on a Conventional Encryption Function* (1987); Bellare, Micciancio, *A
+//! New Paradigm for Collision-Free Hashing: Incrementality at Reduced Cost* (1997), for order-independent hashing.
 
 use crate::io::storage_op::{Done, Step, StoreOp, StoreOutcome};
 use crate::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
@@ -24,27 +23,28 @@ use bytes::Bytes;
 use core::ops::Bound;
 use serde::{Deserialize, Serialize};
 
-/// How many leaves a partition has.
+/// Number of leaves per partition.
 pub(crate) const LEAVES: usize = 256;
 
-/// Sums are first told in so many branches, and then only where these differ.
+/// Number of branches per partition. Replicas exchange branch hashes first, and leaves only for the branches that
+/// differ.
 pub(crate) const BRANCHES: usize = 16;
 
-/// A partition of a group.
+/// A partition within a placement group.
 pub(crate) type Place = (GroupId, PartitionId);
 
-/// All partitions in turn: those behind the one that was last, and then those up to it.
+/// Returns two ranges that visit all partitions round-robin: those after `last`, then those up to and including it.
 pub(crate) fn in_turn(last: Option<Place>) -> [(Bound<Place>, Bound<Place>); 2] {
     let behind = last.map_or(Bound::Unbounded, Bound::Excluded);
     let up_to = last.map_or(Bound::Excluded(Place::default()), Bound::Included);
     [(behind, Bound::Unbounded), (Bound::Unbounded, up_to)]
 }
 
-/// The sums of one partition.
+/// The Merkle tree of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashTree {
     root: u64,
-    /// Empty while there is nothing.
+    /// Not allocated until the first key is added.
     leaves: Vec<u64>,
 }
 
@@ -57,25 +57,25 @@ impl HashTree {
         self.leaves.get(at).copied().unwrap_or_default()
     }
 
-    /// The leaves of a branch.
+    /// Returns the leaf hashes of a branch.
     pub(crate) fn branch(&self, at: usize) -> impl Iterator<Item = u64> + '_ {
         let width = LEAVES / BRANCHES;
         (at * width..(at + 1) * width).map(|leaf| self.leaf(leaf))
     }
 
-    /// Each branch in one number.
+    /// Returns the hash of each branch.
     pub(crate) fn branches(&self) -> Vec<u64> {
         (0..BRANCHES).map(|branch| self.branch(branch).fold(0, |sum, leaf| sum ^ leaf)).collect()
     }
 
-    /// In which leaves there is something, a bit for each, and the sums of these.
+    /// Returns a bitmap of the non-empty leaves, and their hashes.
     pub(crate) fn filled(&self) -> ([u64; 4], Vec<u64>) {
         let mut filled = [0; 4];
         (0..LEAVES).filter(|&leaf| self.leaf(leaf) != 0).for_each(|leaf| filled[leaf / 64] |= 1 << (leaf % 64));
         (filled, self.leaves.iter().copied().filter(|&sum| sum != 0).collect())
     }
 
-    /// Puts a number in, or takes it out again.
+    /// XORs an entry hash into a leaf, which adds it or removes it.
     fn turn(&mut self, leaf: usize, number: u64) {
         if self.leaves.is_empty() {
             self.leaves.resize(LEAVES, 0);
@@ -85,12 +85,13 @@ impl HashTree {
     }
 }
 
-/// Whether a leaf is among these, a bit for each.
+/// Returns whether a leaf's bit is set in the bitmap.
 pub(crate) fn has(leaves: &[u64; 4], leaf: usize) -> bool {
     leaves[leaf / 64] & 1 << (leaf % 64) != 0
 }
 
-/// A key as the sums know it. Both numbers follow from the cluster, so that nobody outside can choose keys that meet.
+/// The hash of a key, which determines its leaf and seeds its entry hash. The seed derives from the cluster, so an
+/// outsider cannot choose colliding keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash(u64);
 
@@ -103,40 +104,40 @@ impl KeyHash {
         (self.0 >> 56) as usize
     }
 
-    /// What a key adds whose home has seen this; nothing where there is nothing.
+    /// Returns the entry hash of this key with the given summary, or 0 if the key is absent.
     pub(crate) fn number(self, seen: &Summary) -> u64 {
         if seen.is_absent() { 0 } else { seen.hash(self.0) }
     }
 }
 
-/// See the module's page.
+/// The Merkle trees of all partitions on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Hashes {
     seed: u64,
-    /// The disk was empty when this boot began: what is not listed is empty.
+    /// The disk was empty at the start of this boot, so a partition without a tree is empty.
     is_new: bool,
     trees: BTreeMap<Place, Known>,
-    /// But for these.
+    /// Exceptions to `is_new`: partitions that must be scanned.
     unknown: BTreeSet<Place>,
-    /// Partitions of which something cannot be read: nothing is said of them.
+    /// Partitions with unreadable rows. No hashes are reported for them.
     unreadable: BTreeSet<Place>,
-    /// In order of their tokens.
+    /// Writes in flight, in token order.
     writing: VecDeque<Writing>,
 }
 
-/// What is known of a partition: all of it, or up to some key.
+/// A partition's tree, either complete or scanned up to some key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Known {
     tree: HashTree,
-    /// Some of it is still to be read.
+    /// Whether the scan is still in progress.
     is_open: bool,
-    /// Pieces that were read, in order: their last keys, and the moment that they show.
+    /// The chunks scanned so far, in order: the last key and the log position of each.
     read: Vec<(Option<Bytes>, LogPosition)>,
-    /// Writes that have ended while the next piece is being read, and may have come too late for it.
+    /// Writes that completed while the next chunk was being read, and that the chunk may not include.
     meanwhile: Vec<Change>,
 }
 
-/// What a write does to the sums.
+/// The effect of one write on a tree: `number` is XORed into `leaf`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Change {
     key: Bytes,
@@ -157,12 +158,12 @@ impl Known {
         let is_within = |(end, _): &&(Option<Bytes>, LogPosition)| end.as_ref().is_none_or(|end| change.key <= *end);
         let (at, last) = (change.at, self.read.last().map(|(_, seen)| *seen));
         match self.read.iter().find(is_within) {
-            // The piece has seen it.
+            // The chunk already includes this write.
             Some((_, seen)) if at <= *seen => {}
             None if self.is_open => self.meanwhile.push(change),
             Some(_) | None => self.tree.turn(change.leaf, change.number),
         }
-        // Storage ends writes in the order of the log: nothing older comes any more.
+        // Writes complete in log order, so no write older than the scan can still arrive.
         if !self.is_open && last.is_some_and(|seen| at > seen) {
             self.read = Vec::new();
         }
@@ -174,7 +175,7 @@ impl Hashes {
         Self { seed, is_new, ..Self::default() }
     }
 
-    /// Storage is asked for something.
+    /// Tracks a storage operation that has been issued.
     pub(crate) fn issued(&mut self, token: StoreToken, op: &StoreOp) {
         let StoreOp::Apply { steps } = op else { return };
         let (Step::Merge { row, .. } | Step::Mint { row, .. }) = &steps.first else { return };
@@ -184,17 +185,17 @@ impl Hashes {
         }
     }
 
-    /// Storage has ended something.
+    /// Updates the hashes for a completed storage operation.
     pub(crate) fn ended(&mut self, token: StoreToken, outcome: &StoreOutcome) {
         let at = match self.writing.front() {
             Some(first) if first.token == token => 0,
-            // Most ends come in order; what changes nothing may end at once.
+            // Most operations complete in order, but a write that changes nothing may complete early.
             _ => match self.writing.binary_search_by_key(&token.number, |writing| writing.token.number) {
                 Ok(at) => at,
                 Err(_) => return,
             },
         };
-        let Writing { place, key, .. } = self.writing.remove(at).expect("found just now");
+        let Writing { place, key, .. } = self.writing.remove(at).expect("the index was just found");
         let StoreOutcome::Applied { done, at } = outcome else { return };
         let minted;
         let (old, new) = match &done.first {
@@ -203,7 +204,9 @@ impl Hashes {
                 minted = done.record.summary();
                 (&done.old, &minted)
             }
-            Done::Written | Done::Expired { .. } | Done::Cleared { .. } => unreachable!("records merge"),
+            Done::Written | Done::Expired { .. } | Done::Cleared { .. } => {
+                unreachable!("a data write is a merge or a dot assignment")
+            }
         };
         if old == new {
             return;
@@ -217,7 +220,7 @@ impl Hashes {
         known.change(Change { key, at: *at, leaf, number });
     }
 
-    /// The sums of a partition, unless they are still to be read.
+    /// Returns a partition's tree, or `None` if it is unreadable or not fully scanned.
     pub(crate) fn tree(&self, place: Place) -> Option<&HashTree> {
         static EMPTY: HashTree = HashTree { root: 0, leaves: Vec::new() };
         match self.trees.get(&place) {
@@ -226,41 +229,42 @@ impl Hashes {
         }
     }
 
-    /// Whether nothing was there when this boot began, and nothing has been met since that would need to be read.
+    /// Returns whether the disk was empty at the start of this boot and nothing has since required a scan of the
+    /// partition.
     fn was_empty(&self, place: Place) -> bool {
         self.is_new && !self.unknown.contains(&place) && !self.unreadable.contains(&place)
     }
 
-    /// Whether the sums of a partition are still to be read.
+    /// Returns whether a partition still has to be scanned.
     pub(crate) fn is_open(&self, place: Place) -> bool {
         self.tree(place).is_none() && !self.unreadable.contains(&place)
     }
 
-    /// What was known of a partition says nothing any more.
+    /// Discards a partition's tree, so that it is scanned again.
     pub(crate) fn read_anew(&mut self, place: Place) {
         self.unreadable.remove(&place);
         self.trees.remove(&place);
         self.unknown.insert(place);
     }
 
-    /// A piece of a partition cannot be read.
+    /// Marks a partition as unreadable after a chunk failed to read.
     pub(crate) fn give_up(&mut self, place: Place) {
         self.trees.remove(&place);
         self.unreadable.insert(place);
     }
 
-    /// Which piece of a partition is to be read now.
+    /// Returns the scan for the next chunk of a partition.
     pub(crate) fn next_piece(&mut self, place @ (group, partition): Place, bytes_max: u32) -> StoreOp {
         self.unknown.remove(&place);
         let known = self.trees.entry(place).or_default();
         known.is_open = true;
-        // Whatever has ended by now is seen by what is asked for now.
+        // A scan issued now includes every write that has completed so far.
         known.meanwhile.clear();
         let after = known.read.last().and_then(|(end, _)| end.clone());
         StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max }
     }
 
-    /// A piece was read.
+    /// Adds a scanned chunk to the partition's tree.
     pub(crate) fn read(&mut self, place: Place, rows: &[(Bytes, RowValue)], resume: Option<Bytes>, at: LogPosition) {
         let known = self.trees.entry(place).or_default();
         for (key, value) in rows {
@@ -273,18 +277,19 @@ impl Hashes {
         core::mem::take(&mut known.meanwhile).into_iter().for_each(|change| known.change(change));
     }
 
-    /// The leaf of a key.
+    /// Returns the leaf index of a key.
     pub(crate) fn leaf(&self, key: &[u8]) -> usize {
         KeyHash::of(self.seed, key).leaf()
     }
 
-    /// Of a row: its leaf, and its number.
+    /// Returns the leaf index and the entry hash of a row.
     pub(crate) fn number(&self, key: &[u8], value: &RowValue) -> (usize, u64) {
         let hash = KeyHash::of(self.seed, key);
         (hash.leaf(), hash.number(&value.record().map_or(Summary::ABSENT, Record::summary)))
     }
 
-    /// The root of a partition, for whoever checks it against what the disk holds; absent while something is being written.
+    /// Returns a partition's root hash, for checking against the disk contents. Returns `None` while a write is in
+    /// flight.
     pub(crate) fn settled_root(&self, place: Place) -> Option<u64> {
         if self.writing.is_empty() { self.tree(place).map(HashTree::root) } else { None }
     }
@@ -305,10 +310,10 @@ mod tests {
         Record::stamped(version, Content::Tombstone)
     }
 
-    /// What a look at the disk has shown: rows, where to go on, and when it was.
+    /// The result of a scan: the rows, the resume key and the log position.
     type Seen = (Vec<(Bytes, RowValue)>, Option<Bytes>, LogPosition);
 
-    /// A disk that ends writes in order, some time after it has carried them out; and a reader whose pieces come late.
+    /// A fake disk that applies writes immediately but reports them later, in order. Scan results are delayed too.
     #[derive(Default)]
     struct Disk {
         rows: BTreeMap<Bytes, RowValue>,
@@ -337,12 +342,12 @@ mod tests {
             }
         }
 
-        /// Looks at the disk now; what is seen arrives later.
+        /// Scans the next chunk now; the result is delivered later.
         fn look(&mut self, hashes: &mut Hashes) {
             if self.piece.is_some() || !hashes.is_open(PLACE) {
                 return;
             }
-            let StoreOp::Scan { after, .. } = hashes.next_piece(PLACE, 1) else { panic!("a scan") };
+            let StoreOp::Scan { after, .. } = hashes.next_piece(PLACE, 1) else { panic!("expected a scan") };
             let mut behind = self.rows.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
             let rows: Vec<_> = behind.by_ref().take(2).map(|(key, value)| (key.clone(), value.clone())).collect();
             let resume = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == 2);
@@ -380,7 +385,7 @@ mod tests {
             steps in proptest::collection::vec((0u8..4, 0u8..8), 0..60),
         ) {
             let mut disk = Disk::default();
-            // What an earlier boot has written is there, and nobody knows it.
+            // Data written by an earlier boot is on the disk but not yet in the hashes.
             before.into_iter().for_each(|key| disk.write(&mut Hashes::new(5, false), key));
             disk.ended.clear();
             let mut hashes = Hashes::new(5, false);

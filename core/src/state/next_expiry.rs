@@ -1,4 +1,4 @@
-//! When the first value of each partition ends: what is asked for at the disk tells it in passing.
+//! Tracks the earliest expiry time in each partition by observing the writes issued to storage.
 
 use crate::io::storage_op::{Step, StoreOp};
 use crate::io::timers::{ExpiryTimer, Timers};
@@ -10,12 +10,12 @@ use crate::types::version::{Content, Hlc};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// When the first value of each partition ends. Never later than that, and seldom earlier.
+/// The earliest expiry time in each partition. It is a lower bound, and usually exact.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FirstEnds(BTreeMap<Place, Hlc>);
 
 impl FirstEnds {
-    /// Storage is asked for something that may bring a value which ends.
+    /// Records the expiry time of an issued write, if it has one. Returns true if it is the partition's new earliest.
     pub(crate) fn issued(&mut self, op: &StoreOp) -> bool {
         let StoreOp::Apply { steps } = op else { return false };
         let ends = match &steps.first {
@@ -31,27 +31,27 @@ impl FirstEnds {
         is_first
     }
 
-    /// A value of that partition ends then.
+    /// Records that a value in the partition expires at `expires_at`.
     pub(crate) fn note(&mut self, place: Place, ends: Hlc) {
         let first = self.0.entry(place).or_insert(ends);
         *first = ends.min(*first);
     }
 
-    /// Of all partitions the one whose first value ends first.
+    /// Returns the partition with the earliest expiry time, and that time.
     pub(crate) fn first(&self) -> Option<(Place, Hlc)> {
         self.0.iter().map(|(place, ends)| (*place, *ends)).min_by_key(|(place, ends)| (*ends, *place))
     }
 
-    /// What is known of a partition says nothing any more.
+    /// Discards the expiry time recorded for a partition.
     pub(crate) fn forget(&mut self, place: Place) {
         self.0.remove(&place);
     }
 
-    /// Sets the timer to when something may be taken away.
+    /// Sets the timer for the earliest time at which a value may be removed.
     pub(crate) fn arm(&self, now: Now, config: &Config, timers: &mut Timers) {
         let Some((_, ends)) = self.first() else { return };
         let until = ends.ahead_of(now.wall) + config.clock_drift_max;
-        // Not for each value alone where one after the other ends.
+        // Wait at least `resend_interval`, so that values expiring in quick succession are removed together.
         timers.set(ExpiryTimer::Look, now.monotonic + until.max(config.resend_interval));
     }
 }

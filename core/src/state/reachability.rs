@@ -1,14 +1,14 @@
-//! Which members are there, as far as is known: a view that steers and never counts.
+//! This node's view of which members are reachable. It guides routing and never affects correctness.
 //!
-//! A request that so many homes must answer is not sent while too many of them are known to be silent: it is refused at
-//! once, and definitely. Every now and then one is sent all the same, since what is known may be old.
+//! If too many of a request's replicas are known to be unreachable, the request is not sent: it fails immediately, with
+//! a definite outcome. Because the view may be stale, an occasional request is sent anyway as a probe.
 //!
-//! The transport tells who has fallen silent and who is back, and every message is word of its sender. Whoever is not
-//! known to be silent is taken to be there. No quorum, no acknowledgement and no version ever depends on this: a wrong
-//! view costs a refusal that says truly that nothing was done, or a wait that ends by the clock.
+//! The transport reports peers that go silent or come back, and every message shows that its sender is reachable. A
+//! member is assumed to be reachable unless known otherwise. No quorum, acknowledgement or version depends on this
+//! view. A wrong view costs either a rejection that correctly says that nothing was done, or a timeout.
 //!
-//! State: the members that are silent or down, and when each partition was last asked in spite of it. While everybody is there
-//! all are empty. And when anybody was last heard.
+//! State: the members that are silent, slow or down, and the last probe time of each partition (all empty while every
+//! member is reachable); and the time of the last message from any peer.
 
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::types::id::{GroupId, NodeId, PartitionId};
@@ -17,57 +17,57 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// So often one request for a partition is sent although its homes are silent: a human waits for less than notices, and
-/// a hundred partitions cost a thousand messages a second at most.
+/// Interval at which one request is sent to a partition although its replicas are unreachable. The delay is too short
+/// for a person to notice, and 100 partitions cost at most 1,000 messages per second.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Liveness {
     silent: BTreeSet<NodeId>,
-    /// Members that did not answer a request in time, and of which nothing was heard since: they may be cut off, and the transport
-    /// takes seconds to find out.
+    /// Members that missed a request's deadline and have sent nothing since. They may be partitioned away, which the
+    /// transport takes seconds to detect.
     late: BTreeSet<NodeId>,
-    /// Members that the others have given up: they may be connected, and answer nobody.
+    /// Members that the failure detector has declared down. They may be connected and still not respond.
     down: BTreeSet<NodeId>,
-    /// When a request was last sent to a partition whose homes are silent.
+    /// The time of the last probe request to each partition with unreachable replicas.
     probed: BTreeMap<(GroupId, PartitionId), Instant>,
     last_word: Instant,
 }
 
 impl Liveness {
-    /// The transport has lost sight of a member.
+    /// Records that the transport has lost contact with a member.
     pub(crate) fn lost(&mut self, member: NodeId) {
         self.silent.insert(member);
     }
 
-    /// A member was asked for something and has not answered in time.
+    /// Records that a member did not respond in time.
     pub(crate) fn late(&mut self, member: NodeId) {
         self.late.insert(member);
     }
 
-    /// A member has said something.
+    /// Records a message from a member.
     pub(crate) fn spoke(&mut self, member: NodeId, now: Instant) {
         self.last_word = now;
         self.heard(member);
     }
 
-    /// When any other member was last heard: who hears nobody cannot tell who is there.
+    /// Returns the time of the last message from any peer. A node that receives nothing cannot tell which peers are up.
     pub(crate) fn last_word(&self) -> Instant {
         self.last_word
     }
 
-    /// There is word of a member.
+    /// Records evidence that a member is reachable.
     pub(crate) fn heard(&mut self, member: NodeId) {
         if !self.late.is_empty() {
             self.late.remove(&member);
         }
         if !self.silent.is_empty() && self.silent.remove(&member) {
-            // What could not be reached may be now.
+            // Partitions that were unreachable may be reachable now.
             self.probed.clear();
         }
     }
 
-    /// The members have found out that one of them is down, or there again.
+    /// Records that the failure detector has declared a member down, or alive again.
     pub(crate) fn found(&mut self, member: NodeId, is_down: bool) {
         if is_down {
             self.lost(member);
@@ -78,23 +78,24 @@ impl Liveness {
         }
     }
 
-    /// Whether a member does its work, as far as all of them know: whoever is given something to keep should.
+    /// Returns whether a member is reachable and not declared down, as a node chosen to hold data should be.
     pub(crate) fn does_its_work(&self, member: NodeId) -> bool {
         self.reachable(member) && !self.down.contains(&member)
     }
 
-    /// How much speaks against a member being there: whoever must choose one takes the one with the least.
+    /// Returns 0 for a responsive member, 1 for a slow one and 2 for an unreachable one. Callers that must pick a
+    /// member prefer the lowest.
     pub(crate) fn doubt(&self, member: NodeId) -> u8 {
         if !self.reachable(member) { 2 } else { u8::from(self.late.contains(&member)) }
     }
 
-    /// Whether a member is taken to be there.
+    /// Returns whether a member is assumed to be reachable.
     pub(crate) fn reachable(&self, member: NodeId) -> bool {
         !self.silent.contains(&member)
     }
 
-    /// Whether a request that waits for these homes of a partition is worth sending; if not, how many of them could answer and
-    /// how many must. Once in a while it is worth it all the same.
+    /// Checks whether enough of a partition's replicas are reachable to send a request. If not, returns how many could
+    /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless.
     pub(crate) fn worth_asking(
         &mut self,
         place: (GroupId, PartitionId),

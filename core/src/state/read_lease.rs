@@ -1,13 +1,14 @@
-//! The lease under which a member of a chain answers reads alone.
+//! Read lease: lets a chain member serve reads locally.
 //!
-//! A visitor's badge that says until when it is good. Whoever leads the configuration log gives it out ([`crate::config_log`]), and
-//! has nobody left out of a chain whose badge may still be good. So who holds one knows that he is a member, without asking anybody.
+//! The Raft leader grants leases, and removes no member from a chain while its lease may still be valid. A holder
+//! therefore knows that it is still a chain member without contacting any other node.
 //!
-//! It runs from the moment when this node *asked*, by its own clock, which goes on while the machine sleeps; it is looked at when
-//! the value is there, not before. And it is good only for who has read all changes that had been written down when it was given:
-//! one of them may be the one that leaves him out.
+//! A lease runs from the moment at which this node *requested* it, measured on its own clock, which keeps running while
+//! the machine is suspended. It is checked after the value has been read, not before. It is valid only once the node
+//! has applied every entry that the leader had appended at the time of the grant, because one of them may remove this
+//! node.
 //!
-//! State: until when, and the question that is open. A restart forgets both.
+//! State: the expiry time and the outstanding request. Both are lost on restart.
 //!
 //! Source: Gray and Cheriton, *Leases* (SOSP 1989).
 
@@ -16,35 +17,36 @@ use crate::types::id::Epoch;
 use crate::types::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// This node's read lease and its outstanding renewal request.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Lease {
     until: Instant,
-    /// Whoever has read less does not hold it.
+    /// The lease is valid only after this epoch has been applied.
     since: Epoch,
-    /// The name of the last question, and when it was asked.
+    /// The id and send time of the outstanding request.
     asked: Option<(u64, Instant)>,
 }
 
 impl Lease {
-    /// Whether this node is still a member wherever it was one by what it has read.
+    /// Returns whether the lease is valid, that is, whether this node is still in every chain that it was in at epoch
+    /// `applied`.
     pub(crate) fn holds(&self, now: Instant, read: Epoch) -> bool {
         now < self.until && read >= self.since
     }
 
-    /// Whether it is time to ask for another one.
+    /// Returns whether it is time to request a renewal.
     pub(crate) fn is_ending(&self, now: Instant, config: &Config) -> bool {
         let part = Duration::from_micros(config.lease.as_micros() / 3);
         let is_asked = self.asked.is_some_and(|(_, at)| now < at + part);
         config.lease > Duration::ZERO && now + part + part >= self.until && !is_asked
     }
 
-    /// It is asked for.
+    /// Records that a lease was requested.
     pub(crate) fn ask(&mut self, now: Instant, name: u64) {
         self.asked = Some((name, now));
     }
 
-    /// It was given.
+    /// Records a grant. It is ignored unless it answers the outstanding request.
     pub(crate) fn given(&mut self, name: u64, since: Epoch, config: &Config) {
         if let Some((_, at)) = self.asked.take_if(|(asked, _)| *asked == name) {
             (self.until, self.since) = (at + config.lease, since);
@@ -62,9 +64,9 @@ mod tests {
         let at = |millis| Instant::ZERO + Duration::from_millis(millis);
         assert!(!lease.holds(at(0), Epoch(9)) && lease.is_ending(at(1_000), &config));
         lease.ask(at(1_000), 7);
-        assert!(!lease.is_ending(at(1_010), &config), "one question at a time");
+        assert!(!lease.is_ending(at(1_010), &config), "only one request is outstanding at a time");
         lease.given(6, Epoch(4), &config);
-        assert!(!lease.holds(at(1_010), Epoch(9)), "that was another question");
+        assert!(!lease.holds(at(1_010), Epoch(9)), "a grant for another request is ignored");
         lease.given(7, Epoch(4), &config);
         assert!(
             lease.holds(at(1_249), Epoch(4)) && !lease.holds(at(1_249), Epoch(3)) && !lease.holds(at(1_250), Epoch(4))

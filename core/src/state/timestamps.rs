@@ -1,23 +1,26 @@
-//! Stamps and dots for new writes, given out only under a durable lease.
+//! Issues HLC timestamps and dots for new writes, always under a durable lease.
 //!
-//! A cloakroom that prints its numbers in books: before the first number of a book is used, the fact that the book was
-//! opened is in the log. After a crash the next book begins where the last opened one would have ended, so no number is
-//! ever handed out twice, and no stamp lies below one that was shown (invariants A1 and A4).
+//! A lease is an upper bound on timestamps and dot sequence numbers, written to the log before any value below it is
+//! used. After a crash the node resumes from the last bound. No dot is therefore issued twice, and the hybrid logical
+//! clock (HLC) never goes back across restarts.
 //!
-//! State: the hybrid clock, the next dot, what is leased, whether a longer lease is being made durable, and how long the
-//! clock of a restarted node still runs ahead of its wall.
-//! The clock's lease reaches as far beyond the wall as a peer's clock may run ahead of ours: a restarted node then never
-//! starts further in the future than its peers accept. Under load it is renewed ahead of need, when half is used.
-//! But it does start ahead of the wall, and a stamp from there would beat writes that begin later elsewhere. So until the
-//! wall has caught up, or could have, new stamps for `lww` keyspaces are held back, and peers are told only what this
-//! boot has heard itself: else they would follow a clock that is nobody's.
+//! The timestamp lease extends `clock_drift_max` beyond the wall clock, so a restarted node never starts further in the
+//! future than its peers accept. Under load the lease is renewed early, when half of it is used.
 //!
-//! A clock that has run away (a majority of walls was wrong together, and was mended) would stamp versions that no home
-//! takes. Under a trusted wall it is set back: the lower bound is durable first, and nothing is given out meanwhile. What
-//! it gave out before may lie ahead of what it gives out now, so until the wall has passed that, writes ask first.
+//! A restarted HLC does start ahead of the wall clock, and a timestamp from it would win over writes that begin later
+//! on other nodes. Until the wall clock has caught up (or has had time to), new timestamps for `lww` keyspaces are held
+//! back. During that time peers are sent only the highest reading that this boot has received, so that they do not
+//! follow a time that no real clock has shown.
 //!
-//! Sources: riak_kv#679 and pull requests 1094 and 1643 there (silent loss through reused dots); CockroachDB waits for
-//! the upper bound of its clock after a restart in the same way.
+//! A runaway HLC (a majority of wall clocks was wrong and has been corrected) would produce versions that no replica
+//! accepts. It is set back once the wall clock is trusted: the lowered bound is made durable first, and nothing is
+//! issued meanwhile. Earlier timestamps may then be ahead of new ones, so until the wall clock has passed them, writes
+//! first read the current version.
+//!
+//! State: the HLC, the next dot, the durable lease, the renewal in flight, and the hold after a restart.
+//!
+//! Sources: riak_kv#679 and pull requests 1094 and 1643 there (silent loss through reused dots). CockroachDB waits for
+//! its clock's upper bound after a restart in the same way.
 
 use crate::io::storage_op::Leases;
 use crate::types::config::Config;
@@ -25,19 +28,20 @@ use crate::types::time::{Duration, Instant, Now, WallTime};
 use crate::types::version::{Actor, ClockAhead, Dot, Hlc, HybridClock, Version};
 use serde::{Deserialize, Serialize};
 
-/// What one lease adds beyond the clock's own reading: room for a million stamps while the wall stands still.
+/// How far a lease extends beyond the HLC's own reading: enough for a million timestamps while the wall clock stands
+/// still.
 const TICKS_LEASE: Duration = Duration::from_millis(1);
 
-/// See the module's page.
+/// The node's timestamp and dot allocator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stamps {
     clock: HybridClock,
     next_sequence: u64,
     leased: Leases,
-    /// The lease that is being made durable.
+    /// The lease being made durable.
     asked: Option<Asked>,
     hold: Hold,
-    /// The highest stamp of the time before the clock was set back.
+    /// The highest timestamp reached before the HLC was set back.
     ran_ahead_to: Hlc,
 }
 
@@ -45,25 +49,25 @@ pub(crate) struct Stamps {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Asked {
     leases: Leases,
-    /// From where the clock goes on under it, if it is set back.
+    /// The time to set the HLC back to, if this lease is for a set-back.
     back_to: Option<Hlc>,
 }
 
-/// Whether the clock of a restarted node still runs ahead of its wall.
+/// The hold on `lww` timestamps while a restarted HLC is ahead of the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Hold {
-    /// Nobody has looked at the wall yet.
+    /// The wall clock has not been read yet in this boot.
     Unjudged,
-    /// Until then; no longer if that has passed.
+    /// Timestamps are held until this instant, which may be in the past.
     Until(Instant),
 }
 
 impl Stamps {
-    /// Starts above everything that may have been given out.
+    /// Starts above every timestamp and dot that may have been issued.
     pub(crate) fn recover(leases: Leases) -> Self {
         Self {
             clock: HybridClock::recover(leases.hlc),
-            // Sequence 0 is never a write's: it is the dot of "absent".
+            // Sequence number 0 is reserved for the dot of an absent value.
             next_sequence: leases.sequence.max(1),
             leased: leases,
             asked: None,
@@ -72,8 +76,8 @@ impl Stamps {
         }
     }
 
-    /// Looks at the wall for the first time in this boot. How long the clock is held is bounded by `clock_drift_max`: a
-    /// wall that was set back by more does not catch up soon, and then ticks must do.
+    /// Computes the restart hold from the first wall-clock reading of this boot. The hold is at most `clock_drift_max`:
+    /// a wall clock that was set back further will not catch up soon, so logical ticks have to do.
     pub(crate) fn look_at_wall(&mut self, now: Now, config: &Config) {
         if self.hold == Hold::Unjudged {
             let ahead = self.clock.last().successor().ahead_of(now.wall);
@@ -81,26 +85,27 @@ impl Stamps {
         }
     }
 
-    /// When new stamps for `lww` keyspaces may be given out, if not yet.
+    /// Returns the end of the hold on `lww` timestamps, or `None` if it has ended.
     pub(crate) fn held_until(&self, now: Instant) -> Option<Instant> {
         match self.hold {
             Hold::Until(at) if now < at => Some(at),
             Hold::Until(_) => None,
-            Hold::Unjudged => unreachable!("every boot begins with a look at the wall"),
+            Hold::Unjudged => unreachable!("the hold is initialized before the first input is handled"),
         }
     }
 
-    /// What this node's clock has shown at most.
+    /// Returns the highest reading of the HLC.
     pub(crate) fn clock(&self) -> Hlc {
         self.clock.shown()
     }
 
-    /// The reading that peers are to follow.
+    /// Returns the HLC reading to send to peers.
     pub(crate) fn reading(&self, now: Instant) -> Hlc {
         if self.held_until(now).is_some() { self.clock.heard() } else { self.clock.shown() }
     }
 
-    /// A version for a new write, above everything shown and above `floor`; `None` until a longer lease is durable.
+    /// Returns a version for a new write, above the HLC's readings and above `floor`. Returns `None` until a sufficient
+    /// lease is durable.
     pub(crate) fn version(&mut self, actor: Actor, wall: WallTime, floor: Hlc) -> Option<Version> {
         if self.next_sequence >= self.leased.sequence || self.is_going_back() {
             return None;
@@ -111,13 +116,13 @@ impl Stamps {
         Some(Version { hlc, dot })
     }
 
-    /// Follows a peer's clock, unless it runs ahead by more than half of what homes accept of a stamp.
+    /// Advances the HLC to a peer's reading, unless that is ahead by more than half the drift that replicas accept.
     pub(crate) fn observe(&mut self, wall: WallTime, seen: Hlc, config: &Config) -> Result<(), ClockAhead> {
         self.clock.observe(wall, seen, half(config.clock_drift_max))
     }
 
-    /// Whether the clock runs so far ahead of a trusted wall that it has to go back: by how much, and the lease under
-    /// which it may.
+    /// Starts a set-back if the HLC is too far ahead of a trusted wall clock. Returns the distance and the lease to
+    /// persist.
     pub(crate) fn set_back(&mut self, now: Now, config: &Config) -> Option<(Duration, Leases)> {
         let ahead = self.clock.shown().ahead_of(now.wall);
         if ahead <= half(config.clock_drift_max) || self.asked.is_some() || self.held_until(now.monotonic).is_some() {
@@ -136,12 +141,12 @@ impl Stamps {
         self.asked.is_some_and(|asked| asked.back_to.is_some())
     }
 
-    /// Whether a new stamp may lie behind one that this node gave out before its clock was set back.
+    /// Returns whether a new timestamp may be lower than one issued before the HLC was set back.
     pub(crate) fn is_behind_itself(&self, wall: WallTime) -> bool {
         self.ran_ahead_to > Hlc::of_wall(wall)
     }
 
-    /// The longer lease that should be made durable now, if any: one at a time, ahead of need.
+    /// Returns the lease extension to persist now, if any. Renewals start early and run one at a time.
     pub(crate) fn renewal(&mut self, wall: WallTime, config: &Config) -> Option<Leases> {
         if self.asked.is_some() {
             return None;
@@ -154,8 +159,8 @@ impl Stamps {
         if !wall_short && !ticks_short && !sequence_short {
             return None;
         }
-        // A clock ahead of its wall (after a restart, or a step back) is granted ticks only: granting time again would
-        // let a node that crashes in a loop run away from its peers.
+        // An HLC that is ahead of the wall clock (after a restart or a backward step) gets only more ticks. Adding the
+        // drift bound again would let a node in a crash loop run away from its peers.
         let hlc = Hlc::of_wall(wall).later_by(config.clock_drift_max).max(next.later_by(TICKS_LEASE));
         let hlc = self.leased.hlc.max(hlc);
         let sequence = self.leased.sequence.max(self.next_sequence + config.sequence_lease);
@@ -164,9 +169,9 @@ impl Stamps {
         Some(leases)
     }
 
-    /// The lease that was asked for is durable: the clock may go on under it, or goes back.
+    /// Installs the pending lease, which is now durable, and sets the HLC back if the lease was for that.
     pub(crate) fn leased(&mut self) {
-        let Asked { leases, back_to } = self.asked.take().expect("a lease that ends was asked for");
+        let Asked { leases, back_to } = self.asked.take().expect("a completed lease write was pending");
         self.leased = leases;
         match back_to {
             None => self.clock.allow(leases.hlc),
@@ -177,20 +182,20 @@ impl Stamps {
         }
     }
 
-    /// The lease could not be made durable; the next write asks again.
+    /// Discards the pending lease after its write failed. The next client write requests a new one.
     pub(crate) fn lease_failed(&mut self) {
         let asked = self.asked.take();
-        assert!(asked.is_some(), "a lease that ends was asked for");
+        assert!(asked.is_some(), "a completed lease write was pending");
     }
 
-    /// Whether a lease is being made durable.
+    /// Returns whether a lease is being made durable.
     pub(crate) fn is_renewing(&self) -> bool {
         self.asked.is_some()
     }
 
     pub(crate) fn invariants(&self) {
-        assert!(self.next_sequence <= self.leased.sequence.max(1), "no dot beyond the durable lease");
-        assert!(self.clock.shown() <= self.leased.hlc, "no stamp above the durable bound");
+        assert!(self.next_sequence <= self.leased.sequence.max(1), "no dot is issued beyond the durable lease");
+        assert!(self.clock.shown() <= self.leased.hlc, "no timestamp is issued above the durable bound");
         assert!(self.clock.bound() == self.leased.hlc);
     }
 }
@@ -234,10 +239,10 @@ mod tests {
             stamps
         };
         let mut stamps = restarted(Leases::default(), 5, wall(1_000));
-        assert_eq!(stamps.held_until(Instant::from_micros(5)), None, "a new clock is not ahead");
+        assert_eq!(stamps.held_until(Instant::from_micros(5)), None, "a new node has no hold");
         let durable = renew(&mut stamps, wall(1_000), &config);
 
-        // The lease reached half a second beyond the wall; 100 ms of it have passed.
+        // The lease extended 500 ms beyond the wall clock, and 100 ms of that have passed.
         let mut stamps = restarted(durable, 7, wall(1_100));
         let (before, after) = (Instant::from_micros(400_007), Instant::from_micros(400_008));
         assert_eq!(stamps.held_until(before), Some(after));
@@ -247,7 +252,7 @@ mod tests {
         stamps.observe(wall(1_100), heard, &config).unwrap();
         assert_eq!(stamps.reading(before), heard);
 
-        // The wall was set back by an hour.
+        // The wall clock was set back by an hour.
         let stamps = restarted(Leases { hlc: Hlc::of_wall(wall(3_600_000)), ..durable }, 0, wall(1));
         assert_eq!(stamps.held_until(Instant::ZERO), Some(Instant::ZERO + config.clock_drift_max));
     }
@@ -259,7 +264,7 @@ mod tests {
         let mut durable = renew(&mut stamps, wall(10), &config);
         let mut highest = Version::ABSENT;
         for life in 0..20 {
-            // The wall steps back after every crash.
+            // The wall clock steps back after every crash.
             let wall = wall(1_000 - life * 50);
             for _ in 0..7 {
                 if let Some(version) = stamps.version(Actor::default(), wall, Hlc::ZERO) {

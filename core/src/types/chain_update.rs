@@ -1,13 +1,13 @@
-//! Updates: what the head of a chain made of a request, in the one order that a partition has.
+//! Chain updates: the requests of a partition, as ordered and evaluated by the chain head.
 //!
-//! Whether a condition held is decided once, by the head, and travels with the update: whoever comes behind it, or after it,
-//! carries out what was decided and never judges again. So an update that changed nothing is one all the same.
+//! The head evaluates a request's condition once, and the result travels with the update. Successors and later heads
+//! apply that result and never re-evaluate it. A request whose condition fails therefore still produces an update.
 //!
-//! Its version names its place: the stamp counts the updates of the partition from 1 and no clock has a part in it, and the dot
-//! names the life that was the head and the epoch under which it was.
+//! An update's version encodes its sequence number. The timestamp field counts the partition's updates from 1 and
+//! involves no clock. The dot holds the head's incarnation and the epoch in which it was head.
 //!
-//! On a disk updates that are not among the data yet stand in rows of their own ([`RowKind::Chain`]), by their places. What is
-//! left of one after that is its *stub*: whose it was and what came of it, so that a request that comes again is known.
+//! Updates that have not been applied to the data rows are stored in rows of their own ([`RowKind::Chain`]), keyed by
+//! sequence number. An applied update is reduced to a *stub*: its request id and result, kept to recognize retries.
 
 use crate::types::id::{Boot, Epoch, Incarnation, Key, Named, RequestId};
 use crate::types::row::{Row, RowKind, RowRange};
@@ -16,165 +16,167 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// So many stubs are kept of each partition.
+/// Number of stubs kept per partition.
 pub const STUBS: u64 = 256;
-/// An update whose key and value are no longer than this stays as it is: to write it once more would cost more than it saves.
+/// An update whose key and value take at most this many bytes is kept whole, since rewriting it as a stub would cost
+/// more than it saves.
 pub const STUB_BYTES_MAX: usize = 256;
 
 /// One update of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update {
-    /// Its place in the order, and who gave it that.
+    /// The update's sequence number and the head that assigned it.
     pub version: Version,
-    /// The request that it came of, as its coordinator names it.
+    /// The coordinator's id for the request that produced the update.
     pub once: RequestId,
-    /// The name that its client gave it, if any.
+    /// The client's id for the request, if it has one.
     pub named: Option<Named>,
-    /// Which key.
+    /// The key.
     pub key: Key,
-    /// What the key holds from then on; absent where a condition did not hold, and of a stub.
+    /// The key's new content. `None` if the condition failed, and in a stub.
     pub content: Option<Content>,
-    /// Whether the condition of the request held.
+    /// Whether the request's condition held.
     pub is_met: bool,
 }
 
 impl Update {
-    /// Its place, counted from 1.
+    /// Returns the update's sequence number, starting at 1.
     pub fn place(&self) -> u64 {
         self.version.hlc.as_ticks()
     }
 
-    /// The version of the update at a place.
+    /// Returns the version of the update with a given sequence number.
     pub fn version_at(place: u64, actor: crate::types::version::Actor, epoch: Epoch) -> Version {
-        let hlc = Hlc::from_ticks(place).expect("a million updates a second reach it in 290,000 years");
+        let hlc = Hlc::from_ticks(place)
+            .expect("sequence numbers do not overflow: that takes 290,000 years at a million updates per second");
         Version { hlc, dot: crate::types::version::Dot { actor, sequence: epoch.0 } }
     }
 
-    /// What the data hold of it.
+    /// Returns the record that the update writes to the data rows, if any.
     pub fn record(&self) -> Option<Record> {
         self.content.clone().map(|content| Record::stamped(self.version, content))
     }
 
-    /// Bytes of key and value.
+    /// Returns the size of the key and value in bytes.
     pub fn bytes(&self) -> usize {
         self.key.bytes().len() + self.content.as_ref().map_or(0, Content::len)
     }
 
-    /// What is left of it.
+    /// Converts the update into its stub.
     #[must_use]
     pub fn into_stub(self) -> Self {
         Self { content: None, ..self }
     }
 
-    /// As its row holds it.
+    /// Encodes it as a row value.
     pub fn encode(&self) -> Bytes {
         crate::types::codec::encode(self)
     }
 
-    /// The update of a row; `None` for bytes that no update has.
+    /// Decodes a row value. Returns `None` if the bytes are not a valid update.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
-/// The rows of a partition's updates.
+/// Returns the row range of a partition's updates.
 pub fn updates(group: crate::types::id::GroupId, partition: crate::types::id::PartitionId) -> RowRange {
     RowRange { kind: RowKind::Chain, group, partition }
 }
 
-/// The row of the update at a place. That of place 0 stands before all others and holds a [`Page`].
+/// Returns the row of the update with a given sequence number. Row 0 sorts first and holds the [`ChainCheckpoint`].
 pub fn row_at(range: RowRange, place: u64) -> Row {
     range.row(Bytes::copy_from_slice(&place.to_be_bytes()))
 }
 
-/// How far a copy of a partition has come.
+/// The durable progress of one chain replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// All updates up to this place stand among the data, but for what `lacks` says.
+    /// All updates up to this sequence number have been applied to the data rows, except as `lacks` indicates.
     pub settled: u64,
-    /// Of what was written behind this place something may be missing: the copy was not complete when it was written down.
+    /// Set if the replica was still incomplete: writes after this sequence number may be missing.
     pub lacks: Option<u64>,
-    /// Under which epoch it began to take updates again that others had gone on with.
+    /// The epoch in which the replica resumed taking updates after the chain had continued without it.
     pub joined: Epoch,
-    /// Requests up to these have no stub any more: one of them that comes again may have been carried out.
+    /// Requests up to these ids no longer have a stub. A retry of one may already have been applied.
     pub forgotten: Forgotten,
-    /// The same of clients: of those up to these nothing is remembered but what has a row.
+    /// The same for client ids: a client up to these ids is unknown unless it has a row.
     pub strangers: Forgotten,
 }
 
-/// For each life of a node its boot and the number of the last request, or name of a client, that is forgotten.
+/// Eviction watermarks: for each node incarnation, the boot and number of the latest evicted request id or client id.
 pub type Forgotten = BTreeMap<Incarnation, (Boot, u64)>;
 
-/// Forgets a request.
+/// Raises the watermark to cover a request.
 pub fn forget(forgotten: &mut Forgotten, once: &RequestId) {
     let known = forgotten.entry(once.incarnation).or_default();
     *known = (*known).max((once.boot, once.counter));
 }
 
 impl Page {
-    /// As its row holds it.
+    /// Encodes it as a row value.
     pub fn encode(&self) -> Bytes {
         crate::types::codec::encode(self)
     }
 
-    /// The page of a row; `None` for bytes that none has.
+    /// Decodes a row value. Returns `None` if the bytes are not a valid checkpoint.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }
 
-/// What a chain does with a key, in one step that nothing comes between.
+/// An atomic conditional write to one key of a chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Otherwise nothing changes.
+    /// The condition. If it fails, nothing changes.
     pub when: Condition,
-    /// What to do.
+    /// The edit to apply.
     pub then: Edit,
-    /// The answer says what was there before.
+    /// Whether the reply includes the previous value.
     pub tells: bool,
 }
 
-/// What has to be there.
+/// A condition on a key's current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Anything, or nothing.
+    /// Always holds.
     #[default]
     Always,
-    /// Nothing.
+    /// The key has no value.
     Absent,
-    /// Some value.
+    /// The key has a value.
     Present,
-    /// What the write of this version left; a deletion, too.
+    /// The key's latest write, which may be a delete, has this version.
     Version(Version),
-    /// This value.
+    /// The key has this value.
     Value(Bytes),
 }
 
-/// What to do with a key.
+/// A change to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
-    /// Put a value.
+    /// Sets the value.
     Put(Bytes),
-    /// Take the value away.
+    /// Deletes the value.
     Delete,
-    /// Add to the whole number that the value is, in digits; to 0 where there is none. Anything else does not meet the condition.
+    /// Adds to a decimal integer value; a missing value counts as 0. Any other value fails the condition.
     Add(i64),
-    /// Put bytes behind the value; where there is none they are the value.
+    /// Appends bytes to the value; a missing value counts as empty.
     Append(Bytes),
 }
 
 impl Attempt {
-    /// A write that asks for nothing.
+    /// Creates an unconditional write that does not return the previous value.
     pub const fn plain(then: Edit) -> Self {
         Self { when: Condition::Always, then, tells: false }
     }
 
-    /// Whether it has to be known what there is.
+    /// Returns whether the key's current state must be read first.
     pub fn looks(&self) -> bool {
         self.tells || self.when != Condition::Always || matches!(self.then, Edit::Add(_) | Edit::Append(_))
     }
 
-    /// Bytes of the values that it brings: one to compare, and one to write.
+    /// Returns the lengths of the value to compare with and of the value to write.
     pub fn lengths(&self) -> [usize; 2] {
         let compared = if let Condition::Value(value) = &self.when { value.len() } else { 0 };
         let written = match &self.then {
@@ -184,13 +186,13 @@ impl Attempt {
         [compared, written]
     }
 
-    /// Bytes of both.
+    /// Returns the total length of both values.
     pub fn bytes(&self) -> usize {
         self.lengths().iter().sum()
     }
 
-    /// What the key holds from then on, given what it holds; `None` where the condition does not hold, or what would come of it is no
-    /// value that may be.
+    /// Returns the key's new content, given its current state. Returns `None` if the condition fails or the result is
+    /// not a valid value.
     pub fn on(&self, held: Option<&(Version, Content)>, bytes_max: usize) -> Option<Content> {
         let value = held.and_then(|(_, content)| match content {
             Content::Value(value) => Some(value),
@@ -220,7 +222,7 @@ impl Attempt {
     }
 }
 
-/// The whole number that a value is: as it would be written, without signs or zeros that say nothing.
+/// Parses a value as an integer in canonical decimal form: no plus sign and no leading zeros.
 pub fn number_of(value: &[u8]) -> Option<i64> {
     let text = core::str::from_utf8(value).ok()?;
     let number: i64 = text.parse().ok()?;
@@ -272,9 +274,9 @@ mod tests {
         for no_number in ["", "x", "+1", "01", " 1", "1.0", "9223372036854775808"] {
             assert_eq!(on(Edit::Add(1), Some(no_number)), None, "{no_number}");
         }
-        assert_eq!(on(Edit::Add(1), Some("9223372036854775807")), None, "there is no such number");
+        assert_eq!(on(Edit::Add(1), Some("9223372036854775807")), None, "the sum overflows");
         assert_eq!(on(Edit::Append(value("cd")), Some("ab")), is("abcd"));
-        assert_eq!(on(Edit::Append(value("cde")), Some("ab")), None, "longer than a value may be");
+        assert_eq!(on(Edit::Append(value("cde")), Some("ab")), None, "the result exceeds the size limit");
         assert_eq!(on(Edit::Append(value("")), None), is(""));
     }
 

@@ -1,18 +1,19 @@
-//! Plain data as bytes, the same on disks and behind the meta of a message.
+//! The postcard codec, used both on disk and for the message payload that follows the metadata.
 
 use alloc::vec;
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
 use serde::Serialize;
 
-/// How many bytes it takes.
+/// Returns the encoded size of a value in bytes.
 pub(crate) fn size(what: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(what, Size::default()).expect("it is plain data")
+    postcard::serialize_with_flavor(what, Size::default()).expect("the value always serializes")
 }
 
-/// Measured first: a buffer that grows is allocated five times for one update of a chain, and once more to be shared.
+/// Encodes a value. The size is computed first, because a growing buffer needs five allocations per chain update, and
+/// one more to become shared.
 pub(crate) fn encode(what: &impl Serialize) -> Bytes {
     let mut bytes = vec![0; size(what)];
-    postcard::to_slice(what, &mut bytes).expect("there is room for it");
+    postcard::to_slice(what, &mut bytes).expect("the buffer has the measured size");
     bytes.into()
 }

@@ -1,7 +1,8 @@
-//! Checked configuration: what a cluster is, and how patient its nodes are. Nothing unchecked exists.
+//! Validated configuration of the cluster and of each node.
 //!
-//! [`Founding`] is the cluster's birth certificate: written once, stored in every node's log, equal on all members
-//! (peers compare a hash of it). [`Config`] is one node's patience and limits; nodes may differ in it.
+//! [`BootstrapConfig`] describes the cluster as it was created. It is written once, stored in every node's log and
+//! identical on all members (peers compare its hash). [`Config`] holds one node's timeouts and limits, and may differ
+//! between nodes.
 
 use crate::types::id::{ClusterId, NodeId};
 use crate::types::keyspace::{Keyspace, Levels};
@@ -13,76 +14,82 @@ use alloc::vec::Vec;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// Patience and limits of one node.
+/// Timeouts and limits of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// How long a coordinator works on a request that names no time of its own. 1 ms to 60 s; default 1 s, about ten
-    /// round trips across a continent, so that one lost message can be resent in time.
+    /// Coordinator timeout for a request that does not set its own. 1 ms to 60 s; default 1 s, about ten round trips
+    /// across a continent, so that a lost message can be resent in time.
     pub request_timeout: Duration,
-    /// How long a coordinator waits for a home before it asks again. 1 ms to 60 s; default 250 ms.
+    /// How long a coordinator waits for a replica before resending. 1 ms to 60 s; default 250 ms.
     pub resend_interval: Duration,
-    /// How often a node that some peer has not accepted yet introduces itself again. 1 ms to 60 s; default 250 ms.
+    /// Interval at which a node repeats its introduction to peers that have not accepted it yet. 1 ms to 60 s; default
+    /// 250 ms.
     pub introduce_interval: Duration,
-    /// How far a peer's stamp may run ahead of our wall. Default 500 ms, the usual bound of a cluster with NTP.
+    /// How far a peer's timestamp may be ahead of the local wall clock. Default 500 ms, the usual bound for a cluster
+    /// that runs NTP.
     pub clock_drift_max: Duration,
-    /// How many dots one durable lease covers; 1 to 2^32. Default 65,536: one extra log record per that many writes.
+    /// Number of dots reserved by one durable lease. 1 to 2^32; default 65,536. Each lease costs one extra log record.
     pub sequence_lease: u64,
-    /// The largest value, in bytes; at most 1 MiB, the default.
+    /// Maximum size of a value in bytes. At most 1 MiB, which is the default.
     pub value_bytes_max: usize,
-    /// Requests that one coordinator works on at once; above it a new one is answered `Overloaded`. Default 16,384.
+    /// Maximum number of concurrent requests per coordinator; further requests get `Overloaded`. Default 16,384.
     pub in_flight_max: usize,
-    /// Bytes of writes that may wait on this node, for their homes or for its disk; above it a new write is answered
-    /// `Overloaded` before anything is sent. 1 byte to 1 TiB; default 256 MiB. What peers have admitted may take twice
-    /// the room ([`Self::REPLICA_SHARE`]); beyond that they get no answer and ask again.
+    /// Maximum bytes of writes waiting on this node for replicas or for its disk; further writes get `Overloaded`
+    /// before anything is sent. 1 byte to 1 TiB; default 256 MiB. Writes already admitted by a peer may use twice this
+    /// limit ([`Self::REPLICA_SHARE`]); beyond that they get no reply and the peer resends them.
     pub waiting_bytes_max: usize,
-    /// Operation ids whose chosen version a coordinator remembers. Default 65,536.
+    /// Number of operation ids for which a coordinator remembers the assigned version. Default 65,536.
     pub remembered_operations_max: usize,
-    /// Values that a key of a `siblings` keyspace keeps beside each other before it takes no other until somebody has
-    /// merged them; 1 to 1,024, default 64.
+    /// Maximum number of siblings per key in a `siblings` keyspace. A key at the limit accepts no further sibling until
+    /// a client merges them. 1 to 1,024; default 64.
     pub siblings_max: u16,
-    /// The longest record that the host's log takes, in bytes: what the values of such a key may come to, shared by all
-    /// homes that might mint some without hearing of each other. At most 15 MiB, the default.
+    /// Largest record that the host's log accepts, in bytes. It bounds the total size of a key's siblings, and is
+    /// divided among all replicas that could accept writes without seeing each other's. At most 15 MiB, which is the
+    /// default.
     pub record_bytes_max: u32,
-    /// Bytes that are kept for homes that were away: of keys that they have missed, and of records where this node stands in for
-    /// them; half of it at most for one of them. Beyond it a home is compared with this node once it is back, and this node stands
-    /// in for nobody. At most 64 GiB, default 1 GiB.
+    /// Maximum bytes of hints: key-only hints, plus the records that this node holds as a fallback replica. One target
+    /// may use at most half. Beyond the limit the target is compared with this node when it returns, and this node
+    /// stops acting as a fallback. At most 64 GiB; default 1 GiB.
     pub hint_bytes_max: usize,
-    /// For how long it is noted by key what a home misses that is away; then it is compared with this node once it is back. At
-    /// most 30 days, default 3 hours.
+    /// How long key-only hints are recorded for an unreachable replica. After that, the replica is compared with this
+    /// node when it returns. At most 30 days; default 3 hours.
     pub hint_age_max: Duration,
-    /// Bytes of records that one node may have on its way to this one when it brings what was missed, or what
-    /// somebody lacks who joins a chain; a single record always may. 1 to 16 MiB, default 256 KiB.
+    /// Maximum bytes of records that one peer may have in flight to this node, when it replays missed writes or streams
+    /// to a joining chain member. A single record is always allowed. 1 byte to 16 MiB; default 256 KiB.
     pub hint_window_bytes: u32,
-    /// How much of its time this node gives at most to what others bring it that it has missed or lost, in percent: clients
-    /// have the rest. 1 to 100, default 25.
+    /// Maximum percentage of its time that this node spends receiving data that it missed or lost; the rest is left for
+    /// clients. 1 to 100; default 25.
     pub refill_share: u8,
-    /// How often this node compares what it holds with the next of its peers, give or take half of it. 0 is never; at most an
-    /// hour, default 10 s.
+    /// Interval between anti-entropy rounds, each with the next peer in turn, jittered by ±50%. 0 disables them. At
+    /// most 1 hour; default 10 s.
     pub repair_interval: Duration,
-    /// How long a voter of the configuration log waits at least for its leader before it stands for election, twice as long at
-    /// most; a leader shows itself three times as often. At least ten times what a message and a write to the disk take. 0 where
-    /// the host brings committed changes itself; at most 60 s, default 300 ms.
+    /// Raft election timeout. A voter waits one to two times this long for its leader before starting an election, and
+    /// the leader sends three heartbeats per timeout. It should be at least ten times the latency of a message plus a
+    /// disk write. 0 if the host delivers committed changes itself. At most 60 s; default 300 ms.
     pub election_timeout: Duration,
-    /// For how long a member of a chain answers reads alone after it has asked whoever leads the configuration log; so long a member
-    /// that is gone keeps the others from going on without it. 0 where it asks all other members for each read; at most 60 s, default
-    /// 250 ms. The clocks of two nodes may differ by 1 % over that time.
+    /// Duration of a read lease: how long a chain member may serve reads locally after requesting a lease from the Raft
+    /// leader. A failed member blocks the rest of its chain for the same time. With 0, every read is confirmed with all
+    /// other members. At most 60 s; default 250 ms. The clocks of two nodes may drift apart by 1% over this time.
     ///
     /// Leases are used only among nodes with equal `lease` and `election_timeout`. Before a host restarts a node with
     /// other values for these, it must wait for [`Self::lease_horizon`] of the old ones.
     pub lease: Duration,
-    /// How many members vote on changes of the cluster, if there are as many: an odd number, 1 to 9, default 5.
+    /// Number of Raft voters, if the cluster has that many members. An odd number from 1 to 9; default 5.
     pub voters_max: u8,
-    /// So many partitions move to other members at a time, where members came or are to leave. 0 is none; at most 256, default 32.
+    /// Maximum number of partitions moved concurrently when members join or leave. 0 disables moves. At most 256;
+    /// default 32.
     pub moves_max: u16,
-    /// How often this node asks another one whether it is there. 0 is never; at most 60 s, default 1 s.
+    /// Interval between failure-detector probes. 0 disables them. At most 60 s; default 1 s.
     pub probe_interval: Duration,
-    /// How many times longer others may take for their answers, at most, where this node does badly itself. 0 to 64, default 8.
+    /// Upper bound of the local health multiplier, which lengthens probe timeouts while this node is itself unhealthy.
+    /// 0 to 64; default 8.
     pub local_health_max: u8,
-    /// From where a new life counts: boots, dots, requests and storage operations. 0, the default, unless a test wants to see
-    /// in a short run what comes when a number needs another byte; at most 2^63. It stays what it was when the node began.
+    /// Initial value of a new incarnation's counters: boots, dots, requests and storage operations. Default 0; tests
+    /// set it to reach, in a short run, values whose encoding needs another byte. At most 2^63. A node keeps the value
+    /// that it was created with.
     pub counters_from: u64,
-    /// The same for epochs and terms: founders begin as if so many leaders had each committed an entry that changed nothing.
-    /// Equal on all of them.
+    /// Initial value of epochs and terms, for the same purpose: bootstrap members start as if this many leaders had
+    /// each committed one no-op entry. Must be equal on all of them.
     pub epochs_from: u64,
 }
 
@@ -118,15 +125,15 @@ impl Default for Config {
 }
 
 impl Config {
-    /// No value is ever longer than this, whatever a configuration says: 1 MiB.
+    /// Hard limit on the size of a value, regardless of configuration: 1 MiB.
     pub const VALUE_BYTES_LIMIT: usize = 1 << 20;
-    /// No record has more bytes: 16 MiB, a long value from each of fifteen homes that could not hear of each other, and room
-    /// for their names.
+    /// Hard limit on the size of a record: 16 MiB, enough for one maximum-size value from each of fifteen mutually
+    /// isolated replicas, plus their metadata.
     pub const RECORD_BYTES_LIMIT: usize = 16 << 20;
-    /// Copies of what others have admitted go on when this node admits nothing more: they may take this many times as
-    /// much room, so that a node under its clients' load does not fail its peers' writes.
+    /// Factor by which writes admitted by peers may exceed `waiting_bytes_max`, so that a node saturated by its own
+    /// clients does not fail its peers' writes.
     pub const REPLICA_SHARE: usize = 2;
-    /// No request takes longer than this: 60 s.
+    /// Hard limit on any request timeout: 60 s.
     pub const REQUEST_TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 
     /// How long after a node stops a read lease that depends on it may still be valid. Zero if leases are off.
@@ -137,10 +144,10 @@ impl Config {
         }
     }
 
-    /// The configuration, if every field lies in its range.
+    /// Validates the configuration and returns it.
     ///
     /// # Errors
-    /// [`ConfigError`] names the first field that does not.
+    /// [`ConfigError`] names the first field that is out of range.
     pub fn checked(self) -> Result<Self, ConfigError> {
         let span = Duration::from_millis(1)..=Self::REQUEST_TIMEOUT_LIMIT;
         for (field, value) in [
@@ -170,7 +177,7 @@ impl Config {
             return Err(ConfigError::OutOfRange { field: "record_bytes_max", range: "0 to 15 MiB" });
         }
         if self.repair_interval > Duration::from_secs(3_600) {
-            return Err(ConfigError::OutOfRange { field: "repair_interval", range: "0 to an hour" });
+            return Err(ConfigError::OutOfRange { field: "repair_interval", range: "0 to 1 hour" });
         }
         if self.probe_interval > Self::REQUEST_TIMEOUT_LIMIT {
             return Err(ConfigError::OutOfRange { field: "probe_interval", range: "0 to 60 s" });
@@ -218,32 +225,32 @@ impl Config {
     }
 }
 
-/// One member as the founding record names it.
+/// A member as listed in the bootstrap configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Where it is in the world: within a region messages are fast and cheap. Two copies share one only when there are too few
-    /// regions, or the keyspace says so.
+    /// The region; messages within a region are fast and cheap. Two replicas share a region only if there are too few
+    /// regions or the keyspace requires it.
     pub region: String,
-    /// Failure domain within a region; two copies share a zone only when there are too few zones.
+    /// Failure domain within a region. Two replicas share a zone only if there are too few zones.
     pub zone: String,
-    /// Failure domain within a zone: two copies share a rack only when there are too few racks.
+    /// Failure domain within a zone. Two replicas share a rack only if there are too few racks.
     pub rack: String,
 }
 
 impl Member {
-    /// The region of members that name none.
+    /// The default region, for members that do not specify one.
     pub const REGION: &'static str = "default";
 
-    /// A member of a cluster with one region.
+    /// Creates a member in the default region.
     pub fn new(id: NodeId, zone: impl Into<String>, rack: impl Into<String>) -> Self {
         Self { id, region: Self::REGION.into(), zone: zone.into(), rack: rack.into() }
     }
 }
 
-/// A cluster's founding record. Build it with [`Founding::checked`]. It never changes and can name thousands, so clones
-/// share it.
+/// The configuration that a cluster was created with. Build it with [`BootstrapConfig::checked`]. It is immutable and
+/// can list thousands of members, so clones share one allocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Founding(Shared<FoundingRecord>);
@@ -258,21 +265,21 @@ struct FoundingRecord {
 }
 
 impl Founding {
-    /// The most copies of a partition.
+    /// Maximum replication factor.
     pub const RF_LIMIT: u8 = 15;
-    /// The most members.
+    /// Maximum number of members.
     pub const MEMBERS_LIMIT: usize = 4_096;
-    /// The most groups of keyspaces that share their homes.
+    /// Maximum number of placement groups (sets of keyspaces that share their replicas).
     pub const GROUPS_LIMIT: usize = 255;
-    /// The most keyspaces.
+    /// Maximum number of keyspaces.
     pub const KEYSPACES_LIMIT: usize = 1_024;
 
-    /// A founding record whose parts fit one another.
+    /// Validates the arguments and builds a bootstrap configuration.
     ///
     /// # Errors
-    /// [`ConfigError`] names what does not: no or repeated members, a partition count that is no power of two from 16
-    /// to 16,384, `rf` outside 1..=members, no or repeated keyspace prefixes, N, R, W outside 1..=N..=rf, or more copies in a
-    /// region than it has members.
+    /// [`ConfigError`] names the problem: no members or duplicate members; a partition count that is not a power of two
+    /// from 16 to 16,384; `rf` outside `1..=members`; no keyspaces or duplicate prefixes; a violation of
+    /// `1 <= R, W <= N <= rf`; or more replicas in a region than it has members.
     pub fn checked(
         cluster: ClusterId,
         mut members: Vec<Member>,
@@ -303,7 +310,7 @@ impl Founding {
         }
         let groups: BTreeSet<_> = keyspaces.iter().map(|keyspace| (keyspace.n, &keyspace.regions)).collect();
         if groups.len() > Self::GROUPS_LIMIT {
-            let range = "at most 255 different ones among all keyspaces";
+            let range = "at most 255 distinct combinations across all keyspaces";
             return Err(ConfigError::OutOfRange { field: "keyspace n and regions", range });
         }
         for keyspace in &keyspaces {
@@ -312,72 +319,73 @@ impl Founding {
                 return Err(ConfigError::OutOfRange { field: "keyspace n, r, w", range: "1 <= r, w <= n <= rf" });
             }
             if (sloppy || level.is_some()) && keyspace.rules().levels == Levels::Majority {
-                let range = "only where each request has its level: a register always asks a majority of its homes";
+                let range = "allowed only in keyspaces with per-request consistency levels; a register always uses a \
+                     majority of its replicas";
                 return Err(ConfigError::OutOfRange { field: "keyspace sloppy, level", range });
             }
             let there = |region: &str| members.iter().filter(|member| member.region == region).count();
             let has_room = |(region, &copies): (&String, &u8)| (1..=there(region)).contains(&usize::from(copies));
             let copies = regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
             if !regions.is_empty() && (copies != n || !regions.iter().all(has_room)) {
-                let range = "1 to the members of each region, and n in all";
+                let range = "1 to the number of members in each region, adding up to n";
                 return Err(ConfigError::OutOfRange { field: "keyspace regions", range });
             }
         }
         Ok(Self(Shared::new(FoundingRecord { cluster, members, partitions, rf, keyspaces })))
     }
 
-    /// The cluster's number.
+    /// Returns the cluster id.
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster
     }
-    /// All members, in order of their numbers.
+    /// Returns all members, sorted by id.
     pub fn members(&self) -> &[Member] {
         &self.0.members
     }
-    /// Whether a node is a member.
+    /// Returns whether `node` is one of the bootstrap members.
     pub fn names(&self, node: NodeId) -> bool {
         self.0.members.binary_search_by_key(&node, |member| member.id).is_ok()
     }
-    /// Q: how many partitions the slot space is cut into.
+    /// Returns Q, the number of partitions that the slot space is divided into.
     pub fn partitions(&self) -> u16 {
         self.0.partitions
     }
-    /// Homes per partition.
+    /// Returns the replication factor: replicas per partition.
     pub fn rf(&self) -> u8 {
         self.0.rf
     }
-    /// The keyspaces, longest prefix first.
+    /// Returns the keyspaces, longest prefix first.
     pub fn keyspaces(&self) -> &[Keyspace] {
         &self.0.keyspaces
     }
-    /// The keyspace of a key, or `None` when no prefix matches.
+    /// Returns the keyspace of a key, or `None` if no prefix matches.
     pub fn keyspace(&self, key: &[u8]) -> Option<&Keyspace> {
         self.0.keyspaces.iter().find(|keyspace| keyspace.takes(key))
     }
-    /// Its place in [`Self::keyspaces`].
+    /// Returns the index of a key's keyspace in [`Self::keyspaces`].
     pub fn keyspace_number(&self, key: &[u8]) -> Option<usize> {
         self.0.keyspaces.iter().position(|keyspace| keyspace.takes(key))
     }
-    /// A hash of the whole record, by which peers see at once that they were founded alike.
+    /// Returns a hash of the whole configuration. Peers compare it to verify that they were bootstrapped identically.
     pub fn fingerprint(&self) -> u64 {
-        let bytes = postcard::to_allocvec(self).expect("a founding record is plain data");
+        let bytes = postcard::to_allocvec(self).expect("a bootstrap configuration always serializes");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 }
 
-/// A configuration that cannot be. Nothing was built from it.
+/// An invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
-    /// A field lies outside its range.
+    /// A field is out of range.
     OutOfRange {
-        /// Which.
+        /// The name of the field.
         field: &'static str,
-        /// What would fit.
+        /// The allowed range.
         range: &'static str,
     },
-    /// Something that must be unique occurs twice.
+    /// A value that must be unique appears more than once.
     Repeated {
-        /// What.
+        /// The name of the field.
         field: &'static str,
     },
 }

@@ -1,33 +1,34 @@
-//! Rare branches report themselves, so that a sweep can say which of them were never taken.
+//! Coverage points: rare branches report when they run, so that a sweep can list those that never did.
 //!
-//! A test that never enters a branch says nothing about it. Each branch worth asking for carries `sometimes!(place,
-//! "..")`, or `sometimes!(place, condition, "..")` where the code itself has nothing to decide. The words stand once more
-//! in the [`marks!`] at the end of the file, and the macro looks them up while compiling: a mark that its file's table
-//! does not have is no program. [`crate::marks`] lists the tables.
+//! A test says nothing about a branch that it never enters. Each branch of interest therefore calls
+//! `sometimes!(cx, "..")`, or `sometimes!(cx, condition, "..")` if the code does not itself branch on the condition.
+//! The name is repeated in the [`marks!`] table at the end of the file. The macro looks it up at compile time, so a
+//! name that is missing from the table does not compile. One crate-wide list collects all tables.
 //!
-//! Protocols tell of a mark by a `Notice`; the log and the store, which have no effects, keep a set of bits that their
-//! host takes ([`Reached`]). Their tables count on from one another, so that each of their marks has a bit of its own.
+//! Protocols report a coverage point with a `Notice`. The log and the store emit no effects, so they keep a bit set
+//! that their host collects ([`Reached`]). Their tables are numbered consecutively, which gives each of their points
+//! its own bit.
 //!
-//! A mark is coverage and nothing else: no code does anything for its sake, and nobody acts on its words.
+//! Coverage points never affect behaviour: no code does extra work for them, and no code acts on their names.
 //!
-//! State: none here. A mark costs a bit, or an effect that a host may drop; it allocates nothing.
+//! State: none. A point costs one bit, or one effect that the host may drop, and allocates nothing.
 
 use serde::{Deserialize, Serialize};
 
-/// The marks of one file.
+/// The coverage points of one file.
 pub(crate) struct Marks {
     pub(crate) words: &'static [&'static str],
-    /// The bit of the first; only for files that keep a [`Reached`].
+    /// The bit of the first point. Set only for files that record into a [`Reached`].
     pub(crate) first: Option<usize>,
 }
 
 impl Marks {
-    /// The bit behind the last.
+    /// Returns the bit after the table's last one.
     pub(crate) const fn end(&self) -> usize {
-        self.first.expect("only tables with bits are counted on") + self.words.len()
+        self.first.expect("only a table with bits can be followed by another") + self.words.len()
     }
 
-    /// The mark of these words. Only for constants: words that are not in the table do not compile.
+    /// Returns the point with this name. For const contexts only, where an unknown name is a compile error.
     pub(crate) const fn named(&self, words: &str) -> Mark {
         let mut at = 0;
         while at < self.words.len() {
@@ -40,11 +41,11 @@ impl Marks {
             }
             at += 1;
         }
-        panic!("this mark is not in the table of its file")
+        panic!("this coverage point is missing from the table of its file")
     }
 }
 
-/// One mark.
+/// A coverage point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) words: &'static str,
@@ -65,21 +66,22 @@ const fn is_equal(a: &[u8], b: &[u8]) -> bool {
     true
 }
 
-/// The table of a file's marks. Where they are kept in a [`Reached`]: `from 0;`, or `behind` another file's table.
+/// Declares a file's table of coverage points. For a file that records into a [`Reached`], start with `from 0;`, or
+/// with `behind` and the preceding file's table.
 macro_rules! marks {
     (from 0; $($words:literal,)*) => { $crate::types::coverage::marks!(@ Some(0); $($words,)*); };
     (behind $table:path; $($words:literal,)*) => { $crate::types::coverage::marks!(@ Some($table.end()); $($words,)*); };
     ($($words:literal,)*) => { $crate::types::coverage::marks!(@ None; $($words,)*); };
     (@ $first:expr; $($words:literal,)*) => {
-        /// The rare branches of this file: see [`crate::reach`].
+        /// The coverage points of this file.
         pub(crate) const MARKS: $crate::types::coverage::Marks =
             $crate::types::coverage::Marks { words: &[$($words,)*], first: $first };
     };
 }
 pub(crate) use marks;
 
-/// A rare branch was taken: `sometimes!(cx, "..")`, or `sometimes!(cx, condition, "..")`; a [`Reached`] may take the
-/// context's place.
+/// Records that a rare branch was taken: `sometimes!(cx, "..")` or `sometimes!(cx, condition, "..")`. A [`Reached`] can
+/// be passed in place of the context.
 macro_rules! sometimes {
     ($place:expr, $words:literal) => {
         $place.sometimes(const { MARKS.named($words) })
@@ -92,10 +94,10 @@ macro_rules! sometimes {
 }
 pub(crate) use sometimes;
 
-/// How many bits a [`Reached`] has; more do not compile.
+/// Number of bits in a [`Reached`]. Declaring more points is a compile error.
 const BITS: usize = 64 * 3;
 
-/// Marks passed since they were taken last. Between two inputs of a host that takes them it is empty.
+/// The coverage points reached since the set was last taken. If the host collects them, it is empty between inputs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached([u64; BITS / 64]);
 
@@ -105,7 +107,7 @@ impl Reached {
     }
 
     pub(crate) fn sometimes(&mut self, mark: Mark) {
-        let bit = mark.bit.expect("its file's table counts bits");
+        let bit = mark.bit.expect("the point's table must have bits assigned");
         self.0[bit / 64] |= 1 << (bit % 64);
     }
 
@@ -113,17 +115,17 @@ impl Reached {
         self.0.iter_mut().zip(other.0).for_each(|(mine, theirs)| *mine |= theirs);
     }
 
-    /// Hands over what was passed, and forgets it.
+    /// Returns the points reached and clears the set.
     pub(crate) fn take(&mut self) -> Self {
         core::mem::take(self)
     }
 
-    /// Whether no mark was passed.
+    /// Returns whether no point was reached.
     pub fn is_empty(self) -> bool {
         self.0 == [0; BITS / 64]
     }
 
-    /// The bits passed, in order.
+    /// Returns the indexes of the set bits, in order.
     pub(crate) fn bits(self) -> impl Iterator<Item = usize> {
         let bits = |mut left: u64| {
             core::iter::from_fn(move || {

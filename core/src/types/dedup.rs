@@ -1,12 +1,13 @@
-//! Requests that clients have named themselves: a chain carries each out once, wherever and however often it is asked for.
+//! Request deduplication for chains: a write with a client-chosen id is applied at most once, however often and
+//! wherever it is retried.
 //!
-//! A client takes a name for itself ([`ClientId`]) and numbers its writes. Each partition remembers what came of the last writes of
-//! the last clients, as rows that change in the same step as its data; so whoever is the head next knows as well. What is forgotten
-//! may have been carried out, and never is again.
+//! A client obtains a [`ClientId`] and numbers its writes. Each partition stores the results of the latest writes of
+//! its most recent clients, in rows that change atomically with the data, so the next chain head has them too. A write
+//! whose result has been evicted may have been applied, and is never applied again.
 //!
-//! What is remembered follows from the updates alone, in their order, so all members remember the same.
+//! The table depends only on the sequence of updates, so it is identical on all chain members.
 //!
-//! Source: Ongaro's thesis, 6.3.
+//! Source: Ongaro's thesis, section 6.3.
 
 use crate::types::chain_update::{Forgotten, Update};
 use crate::types::id::{Boot, ClientId, Incarnation, Named};
@@ -17,34 +18,34 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// So many clients are remembered of each partition: with all their results some 200 KiB.
+/// Maximum number of clients tracked per partition. With all their results they take about 200 KiB.
 pub const CLIENTS_MAX: usize = 512;
-/// So many results are remembered of each: a client may have as many writes of a partition open.
+/// Maximum number of results kept per client, and so of the writes that a client may have outstanding in one partition.
 pub const RESULTS_MAX: usize = 16;
 
-/// What came of a request.
+/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The version of its update, and so its place.
+    /// The version of the request's update, which also gives its sequence number in the chain.
     pub version: Version,
-    /// Whether its condition held.
+    /// Whether the request's condition held.
     pub is_met: bool,
 }
 
 impl Verdict {
-    /// That of the request behind an update.
+    /// Returns the result of the request that produced an update.
     pub const fn of(update: &Update) -> Self {
         Self { version: update.version, is_met: update.is_met }
     }
 }
 
-/// What is remembered of one client.
+/// The recent results of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Results {
     last: BTreeMap<u64, Verdict>,
-    /// The highest number that was forgotten.
+    /// The highest request sequence number that has been evicted.
     forgotten: u64,
-    /// The place of its last update.
+    /// The chain sequence number of the client's latest update.
     used: u64,
 }
 
@@ -55,37 +56,37 @@ impl Results {
             self.last.insert(sequence, verdict);
         }
         while self.last.len() > RESULTS_MAX {
-            let (oldest, _) = self.last.pop_first().expect("longer than its limit");
+            let (oldest, _) = self.last.pop_first().expect("the map is over its limit, so it is not empty");
             self.forgotten = oldest;
         }
     }
 
-    /// As its row holds it.
+    /// Encodes the results as a row value.
     pub fn encode(&self) -> Bytes {
         crate::types::codec::encode(self)
     }
 }
 
-/// What is known of a write that comes with a name.
+/// The result of looking up a request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remembered {
-    /// It was never heard of.
+    /// The request has not been seen before.
     New,
-    /// This came of it.
+    /// The request was applied, with this result.
     Done(Verdict),
-    /// It may have been carried out.
+    /// The result was evicted; the request may have been applied.
     Forgotten,
 }
 
-/// What a copy of a partition remembers of clients.
+/// The deduplication table of one replica of a partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients(BTreeMap<ClientId, Results>);
 
-/// What changes of it: a client that is forgotten has no results.
+/// Changes to the deduplication table. `None` evicts the client.
 pub type ClientChanges = BTreeMap<ClientId, Option<Results>>;
 
 impl Clients {
-    /// What is remembered of a write. `forgotten`: clients that are not remembered at all.
+    /// Looks up a request id. `forgotten` identifies the clients that have been evicted entirely.
     pub fn recall(&self, named: &Named, forgotten: &Forgotten) -> Remembered {
         match self.0.get(&named.client) {
             Some(results) => match results.last.get(&named.sequence) {
@@ -98,7 +99,7 @@ impl Clients {
         }
     }
 
-    /// What further updates change, one after the other.
+    /// Returns the changes that result from applying `updates` in order.
     pub fn after<'a>(&self, updates: impl Iterator<Item = &'a Update>, forgotten: &mut Forgotten) -> ClientChanges {
         let mut changes = ClientChanges::new();
         for update in updates {
@@ -117,7 +118,7 @@ impl Clients {
         changes
     }
 
-    /// Whoever has asked for nothing for longest goes, if there are too many.
+    /// Evicts the least recently active client if there are too many.
     fn forget_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten) {
         let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
         let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
@@ -126,13 +127,13 @@ impl Clients {
         if all.len() <= CLIENTS_MAX {
             return;
         }
-        let (_, client) = all.into_iter().min().expect("there are too many");
+        let (_, client) = all.into_iter().min().expect("the list is over its limit, so it is not empty");
         changes.insert(client, None);
         let last = forgotten.entry(client.incarnation).or_default();
         *last = (*last).max((client.boot, client.number));
     }
 
-    /// These changes are on the disk.
+    /// Applies changes that have become durable.
     pub fn take(&mut self, changes: ClientChanges) {
         for (client, results) in changes {
             match results {
@@ -142,15 +143,17 @@ impl Clients {
         }
     }
 
-    /// Every client and what is remembered of it.
+    /// Returns every client with its results.
     pub fn all(&self) -> Vec<(ClientId, Results)> {
         self.0.iter().map(|(client, results)| (*client, results.clone())).collect()
     }
 
-    /// Takes a row in; false where it is none of a client.
+    /// Loads a stored row. Returns false if it is not a valid client row.
     pub fn read(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let numbers: Vec<u64> =
-            name.chunks_exact(8).map(|chunk| u64::from_be_bytes(chunk.try_into().expect("8 bytes"))).collect();
+        let numbers: Vec<u64> = name
+            .chunks_exact(8)
+            .map(|chunk| u64::from_be_bytes(chunk.try_into().expect("each chunk has 8 bytes")))
+            .collect();
         let ([0, incarnation, boot, number], Ok(results)) = (&numbers[..], postcard::from_bytes(value)) else {
             return false;
         };
@@ -164,10 +167,11 @@ fn is_forgotten(forgotten: &Forgotten, client: &ClientId) -> bool {
     forgotten.get(&client.incarnation).is_some_and(|last| (client.boot, client.number) <= *last)
 }
 
-/// How long the name of a client's row is.
+/// Length of the key of a client row.
 pub const NAME_BYTES: usize = 32;
 
-/// The row of a client, among those of a partition's updates ([`crate::update::row_at`]): behind the page and before the first.
+/// Returns a client's row. It lies in the partition's update range, after the checkpoint row and before the first
+/// update.
 pub fn row_of(range: RowRange, client: &ClientId) -> Row {
     let numbers = [0, client.incarnation.0, client.boot.0, client.number];
     range.row(numbers.iter().flat_map(|number| number.to_be_bytes()).collect())
@@ -191,7 +195,7 @@ mod tests {
         Update { version, once, named, key, content: None, is_met: true }
     }
 
-    /// Whatever comes to the data in one step, the same is remembered.
+    /// The table is the same however the updates are batched.
     #[test]
     fn steps_do_not_matter() {
         let of = |place: u64| Named { client: client(place * 7919 % 700), sequence: place / 3 };
@@ -232,8 +236,16 @@ mod tests {
         let last = (0..CLIENTS_MAX as u64)
             .map(|at| add(&mut clients, 100 + at, Named { client: client(100 + at), sequence: 1 }));
         let forgotten = last.last().unwrap();
-        assert_eq!(recall(&clients, &forgotten, 5, 18), Remembered::Forgotten, "it has asked for nothing for longest");
-        assert_eq!(recall(&clients, &forgotten, 4, 1), Remembered::Forgotten, "nobody knows whether it has");
+        assert_eq!(
+            recall(&clients, &forgotten, 5, 18),
+            Remembered::Forgotten,
+            "the least recently active client is evicted"
+        );
+        assert_eq!(
+            recall(&clients, &forgotten, 4, 1),
+            Remembered::Forgotten,
+            "an older client id may have been evicted too"
+        );
         assert_eq!(recall(&clients, &forgotten, 100, 2), Remembered::New);
     }
 

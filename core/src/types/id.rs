@@ -1,7 +1,6 @@
-//! Names for things: one newtype each, so that no two `u64` can be swapped by accident.
+//! Identifier types. Each is a newtype, so that two `u64` values cannot be swapped by accident.
 //!
-//! Nothing here decides anything. The only checks are those without which a value of the type would make no sense
-//! (a key has 1 to 4,096 bytes, a client id at most 64).
+//! The module has no protocol logic. It only validates lengths: a key has 1 to 4,096 bytes, a client id at most 64.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -27,130 +26,137 @@ macro_rules! number {
 }
 
 number! {
-    /// One member of the cluster, as the founding record numbers it. Printed `n3`.
+    /// The id of a cluster member, as listed in the bootstrap configuration. Displayed as `n3`.
     NodeId(u32), "n"
 }
 number! {
-    /// Which life of a member this is: drawn when it is founded, new again when it has lost its disk.
+    /// Identifies one incarnation of a member. It is generated randomly when the node is initialized, and again after
+    /// the node loses its disk.
     Incarnation(u64), "i"
 }
 number! {
-    /// How often this incarnation has started. Durable before the first message of that boot leaves.
+    /// The number of times that this incarnation has started. It is durable before the boot sends its first message.
     Boot(u64), "b"
 }
 number! {
-    /// LogPosition in the history of cluster configurations. A partition's is that of the change that made its homes what
-    /// they are, and every data message carries it.
+    /// A position in the history of cluster configurations. A partition's epoch is that of the change that last set its
+    /// replicas; every data message carries it.
     Epoch(u64), "e"
 }
 number! {
-    /// Counts elections of the configuration log: in each there is one leader at most.
+    /// A Raft term. Each term has at most one leader.
     Term(u64), "t"
 }
 number! {
-    /// Which cluster a frame belongs to, so that two clusters can never merge by a wrong address.
+    /// Identifies the cluster that a frame belongs to, so that a wrong address cannot merge two clusters.
     ClusterId(u64), "cluster-"
 }
 number! {
-    /// One of the Q equal parts of the slot space: the unit of replication.
+    /// One of the Q equal ranges of the slot space: the unit of replication.
     PartitionId(u16), "p"
 }
 number! {
-    /// Keyspaces that keep equally many copies in the same places, and so share their homes. Partitions belong to one.
+    /// A placement group: keyspaces that have the same number of replicas in the same regions, and so share their
+    /// replica sets. Every partition belongs to one group.
     GroupId(u8), "g"
 }
 number! {
-    /// Where a record stands in a node's own log: the first record ever is 1, the next 2; 0 is "nothing yet".
+    /// The position of a record in a node's write-ahead log. The first record is 1; 0 means "no record yet".
     ///
-    /// Dense and monotone across segments and restarts. Only positions up to [`crate::wal::Log::synced`] are final: what
-    /// is refused or cut gives its positions back.
+    /// Positions are dense and increase across segments and restarts. Only those up to `Log::synced` are final: the
+    /// positions of rejected or truncated records are reused.
     LogPosition(u64), "@"
 }
 
-/// Names an entry of the configuration log: two entries of one name are the same, and so is all that stands before them. They
-/// compare as voters compare logs, by term first.
+/// Identifies a Raft log entry. Two entries with the same id are identical, and so are all entries before them. Ids are
+/// ordered as voters compare logs: by term first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    /// In which term it was written; 0 where the host brings committed changes itself.
+    /// The term in which the entry was written; 0 if the host delivers committed changes itself.
     pub term: Term,
-    /// Its place.
+    /// The entry's log index.
     pub epoch: Epoch,
 }
 
 impl Epoch {
-    /// The one behind this one.
+    /// Returns the next epoch.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
 impl LogPosition {
-    /// Before the first record.
+    /// The position before the first record.
     pub const ZERO: Self = Self(0);
 
-    /// The position behind this one.
+    /// Returns the next position.
     pub fn next(self) -> Self {
-        Self(self.0.checked_add(1).expect("a log that writes a million records a second ends in 580,000 years"))
+        Self(
+            self.0
+                .checked_add(1)
+                .expect("log positions do not overflow: that takes 580,000 years at a million records per second"),
+        )
     }
 }
 
-/// The name of one request of one coordinator. Never repeated: lives are drawn, and the boot counter is durable before
-/// first use. A new life counts its boots from 1 again, so an answer to the old one must not pass for one to the new.
+/// Identifies one request of one coordinator. Ids never repeat: incarnations are random, and the boot counter is
+/// durable before its first use. The incarnation is included because a new one counts its boots from 1 again, and must
+/// not accept replies meant for the old one.
 ///
-/// `slot` only tells the coordinator where it keeps the request; it takes no part in what the name means.
+/// `slot` only locates the request in the coordinator's table; it is not needed for uniqueness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// The coordinator's life.
+    /// The coordinator's incarnation.
     pub incarnation: Incarnation,
     /// The coordinator's boot.
     pub boot: Boot,
-    /// Counts the requests of that boot from 1.
+    /// The request's number within that boot, starting at 1.
     pub counter: u64,
     /// Index into the coordinator's table of requests in flight.
     pub slot: u32,
 }
 
-/// Which protocol of a node asked for a storage operation, and so whom its end concerns.
+/// The protocol that issued a storage operation and receives its completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Owner {
     /// The replica: merges and reads of records.
     Replica,
-    /// Identity: founding record, boot counter, peers.
+    /// Identity: bootstrap configuration, boot counter and known peers.
     Identity,
-    /// Configuration: what the cluster is.
+    /// Configuration: cluster metadata.
     Configuration,
-    /// Leases of stamps: clock bound and dot sequence.
+    /// Timestamp leases: the clock bound and the dot sequence.
     Stamps,
-    /// The coordinator: puts that this node mints.
+    /// The coordinator: puts to which this node assigns a dot.
     Coordinator,
-    /// Hints: what is kept for homes that were away.
+    /// Hinted handoff: hints for unreachable replicas.
     Hints,
-    /// Repair: what homes compare.
+    /// Anti-entropy: comparison of replicas.
     Repair,
-    /// Expiry: values that have ended.
+    /// TTL expiry: removal of expired values.
     Expiry,
-    /// The configuration log: votes and entries.
+    /// The Raft log: votes and entries.
     ConfigLog,
-    /// What was left behind where partitions have moved away.
+    /// Cleanup of partitions that have moved to other nodes.
     Vacate,
-    /// Chains: updates, and the rows of those who join.
+    /// Chain replication: updates, and the rows streamed to joining members.
     Chain,
-    /// Rows that the disk has lost.
+    /// Data-loss handling: rows that the disk has lost.
     Losses,
-    /// The host itself: the node never hears of the end.
+    /// The host itself. The node never sees the completion.
     Host,
 }
 
-/// Names one storage operation, so that its completion finds whoever asked for it.
+/// Identifies a storage operation, so that its completion reaches the protocol that issued it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreToken {
-    /// Who asked.
+    /// The issuing protocol.
     pub owner: Owner,
-    /// Counts the storage operations of this boot from 1.
+    /// The operation's number within this boot, starting at 1.
     pub number: u64,
 }
 
-/// Names one client call: the host's connection and the call's number on it. Never reused within a boot.
+/// Identifies a client call by the host's connection and the call's number on it. Never reused within a boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CallId {
     /// The host's number for the connection.
@@ -159,43 +165,43 @@ pub struct CallId {
     pub sequence: u64,
 }
 
-/// A client's own name for one of its operations, so that a retry can be recognised.
+/// A client-chosen operation id, used to recognize retries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OperationId {
-    /// Who asks; 1 to [`OperationId::CLIENT_BYTES_MAX`] bytes.
+    /// The client's name, 1 to [`OperationId::CLIENT_BYTES_MAX`] bytes.
     pub client: Bytes,
-    /// The client's own count; a client never uses one number for two operations.
+    /// The client's sequence number. A client must not use one number for two operations.
     pub sequence: u64,
 }
 
 impl OperationId {
-    /// The longest client name, in bytes.
+    /// Maximum length of a client name, in bytes.
     pub const CLIENT_BYTES_MAX: usize = 64;
 
-    /// An id, or `None` when the client's name is empty or longer than [`Self::CLIENT_BYTES_MAX`].
+    /// Creates an id. Returns `None` if the client name is empty or longer than [`Self::CLIENT_BYTES_MAX`].
     pub fn checked(client: Bytes, sequence: u64) -> Option<Self> {
         (1..=Self::CLIENT_BYTES_MAX).contains(&client.len()).then_some(Self { client, sequence })
     }
 }
 
-/// Who a client of chains is, wherever it asks: a node gives each such name once. Written `i71.b2.9`.
+/// Identifies a client of chain keyspaces on every node. A node issues each id only once. Displayed as `i71.b2.9`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId {
-    /// The life of the node that gave it.
+    /// The incarnation of the node that issued the id.
     pub incarnation: Incarnation,
     /// The boot of that node.
     pub boot: Boot,
-    /// Counts the names of that boot.
+    /// The id's number within that boot.
     pub number: u64,
 }
 
 impl ClientId {
-    /// The name that these bytes write, if they do.
+    /// Parses a client id. Returns `None` unless the bytes are its canonical form.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut parts = core::str::from_utf8(bytes).ok()?.splitn(3, '.');
         let mut number = |prefix: &str| parts.next()?.strip_prefix(prefix)?.parse().ok();
         let client = Self { incarnation: Incarnation(number("i")?), boot: Boot(number("b")?), number: number("")? };
-        // One name is written in one way.
+        // Reject alternative spellings, such as leading zeros.
         (alloc::format!("{client}").as_bytes() == bytes).then_some(client)
     }
 }
@@ -206,53 +212,53 @@ impl fmt::Display for ClientId {
     }
 }
 
-/// A client's own name for a write that chains carry out once.
+/// A client-chosen id for a write that a chain applies at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Named {
-    /// Whose.
+    /// The client.
     pub client: ClientId,
-    /// The client's count: it never uses a number for two writes.
+    /// The client's sequence number. A client must not use one number for two writes.
     pub sequence: u64,
 }
 
-/// The name of a record: 1 to [`Key::BYTES_MAX`] bytes, any bytes.
+/// A key: 1 to [`Key::BYTES_MAX`] arbitrary bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u8>", into = "Vec<u8>")]
 pub struct Key(Bytes);
 
-/// A key is empty or too long. Nothing was stored.
+/// The error for a key that is empty or too long. Nothing was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLength {
-    /// How long it was, in bytes.
+    /// The length of the rejected key, in bytes.
     pub bytes: usize,
 }
 
 impl fmt::Display for KeyLength {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a key has 1 to {} bytes, not {}", Key::BYTES_MAX, self.bytes)
+        write!(f, "a key must be 1 to {} bytes long, but this one has {} bytes", Key::BYTES_MAX, self.bytes)
     }
 }
 impl core::error::Error for KeyLength {}
 
 impl Key {
-    /// The longest key, in bytes.
+    /// Maximum length of a key, in bytes.
     pub const BYTES_MAX: usize = 4096;
 
-    /// A key of these bytes.
+    /// Creates a key.
     ///
     /// # Errors
-    /// [`KeyLength`] when empty or longer than [`Self::BYTES_MAX`].
+    /// [`KeyLength`] if `bytes` is empty or longer than [`Self::BYTES_MAX`].
     pub fn new(bytes: Bytes) -> Result<Self, KeyLength> {
         let length = bytes.len();
         if (1..=Self::BYTES_MAX).contains(&length) { Ok(Self(bytes)) } else { Err(KeyLength { bytes: length }) }
     }
 
-    /// The key as bytes.
+    /// Converts the key into its bytes.
     pub fn into_bytes(self) -> Bytes {
         self.0
     }
 
-    /// The key's bytes, without a copy.
+    /// Returns the key's bytes without copying.
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
@@ -269,7 +275,7 @@ impl From<Key> for Vec<u8> {
         key.0.into()
     }
 }
-/// A long key is cut short.
+/// Abbreviates long keys.
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.len() {

@@ -1,8 +1,8 @@
-//! Keyspaces: which keys belong together, what is promised of them, and how many homes that takes.
+//! Keyspaces: sets of keys that share a prefix, a consistency mode and a replication factor.
 //!
-//! All that sets the modes apart is one table, [`Mode::rules`]. Whoever acts differently for one of them matches a
-//! column of it, never the mode: a further mode is one more row, and if it does what no mode did before, the compiler
-//! points at each place that has to know.
+//! All differences between the modes are in one table, [`Mode::rules`]. Code matches on a column of that table, never
+//! on the mode. A new mode is therefore one more row, and if it needs a new behaviour, the compiler finds every place
+//! that must handle it.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! modes {
     ($($(#[$doc:meta])* $mode:ident,)*) => {
-        /// How conflicts of a key are resolved, and what its operations promise. A key belongs to exactly one mode.
+        /// The conflict resolution and consistency guarantees of a key. Each key has exactly one mode.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
         pub enum Mode {
@@ -19,72 +19,73 @@ macro_rules! modes {
         }
 
         impl Mode {
-            /// All of them.
+            /// All variants.
             pub const ALL: &'static [Self] = &[$(Self::$mode,)*];
         }
     };
 }
 
 modes! {
-    /// Last writer wins by hybrid time; levels from ONE to ALL.
+    /// Last writer wins, by HLC timestamp. Supports consistency levels ONE to ALL.
     Lww,
     /// A linearizable register: get, put, delete.
     Register,
-    /// Writes that did not know of each other stand side by side until somebody merges them; levels from ONE to ALL.
+    /// Concurrent writes are kept as siblings until a client merges them. Supports consistency levels ONE to ALL.
     Siblings,
-    /// A chain: linearizable get, put, delete, and compare-and-set.
+    /// Chain replication: linearizable get, put, delete and compare-and-set.
     Chain,
 }
 
-/// What a mode means, a column a question.
+/// The behaviour of a mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// As configurations and plans write it.
+    /// The mode's name in configuration files and simulation plans.
     pub name: &'static str,
-    /// Where a write's version comes from.
+    /// The source of a write's version.
     pub versions: Versions,
-    /// What a request may ask for.
+    /// The consistency levels that a request may use.
     pub levels: Levels,
-    /// When a read waits until enough homes hold what it found.
+    /// The condition under which a read blocks on read repair.
     pub repair: Repair,
-    /// Whether values may end by themselves. Where one order has to explain all answers no clock may end anything.
+    /// Whether values may have a TTL. Linearizable modes allow none, because their results must not depend on a clock.
     pub expires: bool,
 }
 
-/// Where a write's version comes from.
+/// The source of a write's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Versions {
-    /// The coordinator's clock. Nobody is asked first; homes refuse a stamp too far ahead of their walls.
+    /// The coordinator's clock, without a read phase. Replicas reject a timestamp that is too far ahead of their wall
+    /// clocks.
     Clock,
-    /// The successor of the highest that a quorum reports. It may run ahead of every wall.
+    /// The successor of the highest version that a quorum reports. It may be ahead of every wall clock.
     Quorum,
-    /// A home of the key, alone and in its own storage first: it knows which of its writes to the key came before. Others
-    /// let one coordinate the write.
+    /// A replica of the key, which writes to its own storage first because it knows its earlier writes to the key.
+    /// Other nodes forward the write to a replica.
     Home,
-    /// The head of the partition's chain, which puts all writes of the partition in one order.
+    /// The head of the partition's chain, which totally orders the partition's writes.
     Head,
 }
 
-/// What a request may ask for.
+/// The consistency levels that a request may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Levels {
-    /// So many homes as each request says, or the keyspace for it.
+    /// The level given by the request, or else the keyspace's default.
     PerRequest,
-    /// Always the same: the keyspace is linearizable. A register needs a majority, a chain all its members.
+    /// One fixed level, because the keyspace is linearizable: a majority for a register, all members for a chain.
     Majority,
 }
 
-/// When a read waits until enough homes hold what it found. Others repair in the background.
+/// The condition under which a read blocks until enough replicas hold its result. Other reads repair in the background.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// When it asks a majority: what one such read has shown, the next one then finds.
+    /// If it reads from at least a majority, so that a later majority read never returns an older result.
     FromMajority,
     /// Always.
     Always,
 }
 
 impl Mode {
-    /// The table.
+    /// Returns the mode's row of the rules table.
     pub const fn rules(self) -> Rules {
         match self {
             Self::Lww => Rules {
@@ -118,51 +119,55 @@ impl Mode {
         }
     }
 
-    /// The mode of that name.
+    /// Returns the mode with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|mode| mode.rules().name == name)
     }
 }
 
-/// All keys with one prefix, and how they are kept. The longest matching prefix decides.
+/// The keys with one prefix, and their replication settings. A key belongs to the keyspace with the longest matching
+/// prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keyspace {
-    /// Keys that begin with this belong here; the empty prefix takes the rest.
+    /// The key prefix. The empty prefix matches all remaining keys.
     pub prefix: Bytes,
-    /// Conflict policy and promises.
+    /// Conflict resolution and consistency guarantees.
     pub mode: Mode,
-    /// N: copies kept; the first `n` homes of the partition. 1 to the cluster's `rf`.
+    /// N: the number of replicas, which are the first `n` of the partition's replica set. 1 to the cluster's `rf`.
     pub n: u8,
-    /// R: homes that a read waits for, unless the request says otherwise. Means nothing where [`Levels::Majority`] rules.
+    /// R: the number of replicas that a read waits for, unless the request overrides it. Ignored under
+    /// [`Levels::Majority`].
     pub r: u8,
-    /// W: homes that a write waits for. Likewise.
+    /// W: the number of replicas that a write waits for, with the same exceptions as `r`.
     pub w: u8,
-    /// While too few homes can be reached, other members stand in for them: a write is kept there until its homes have it, and a
-    /// read finds it there. Only where each request has its level; one for all homes, or for so many of them, means homes.
+    /// Enables sloppy quorums. While too few replicas are reachable, other members act as fallbacks: they hold a write
+    /// until its replicas have it, and reads find it there. Allowed only with per-request levels. [`Consistency::All`]
+    /// and [`Consistency::Homes`] still count only true replicas.
     pub sloppy: bool,
-    /// So many of the copies in each region; all others have none. Where no region is named the copies are spread over all.
+    /// The number of replicas in each region; unlisted regions have none. If the map is empty, replicas are spread over
+    /// all regions.
     pub regions: BTreeMap<String, u8>,
-    /// What requests ask for that say nothing, in place of R and W.
+    /// The default level for requests that specify none. Replaces R and W.
     pub level: Option<Regional>,
 }
 
-/// A level that counts by regions.
+/// A region-aware consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Regional {
-    /// One home in the coordinator's region.
+    /// One replica in the coordinator's region.
     LocalOne,
-    /// A majority of the homes in the coordinator's region.
+    /// A majority of the replicas in the coordinator's region.
     LocalQuorum,
-    /// A majority of the homes in each region that has any.
+    /// A majority of the replicas in each region that has any.
     EachQuorum,
 }
 
 impl Regional {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::LocalOne, Self::LocalQuorum, Self::EachQuorum];
 
-    /// As requests write it.
+    /// Returns the level's name as written in requests.
     pub const fn name(self) -> &'static str {
         match self {
             Self::LocalOne => "local_one",
@@ -171,35 +176,35 @@ impl Regional {
         }
     }
 
-    /// Whether only homes in the coordinator's region count.
+    /// Returns whether only replicas in the coordinator's region count.
     pub const fn is_local(self) -> bool {
         matches!(self, Self::LocalOne | Self::LocalQuorum)
     }
 }
 
-/// Whose answers a request waits for.
+/// The responses that a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Need {
-    /// So many homes, wherever they are.
+    /// This many replicas, in any region.
     Homes(u8),
-    /// Homes counted by regions.
+    /// Replicas counted per region.
     Regional(Regional),
 }
 
 impl Default for Need {
-    /// The least there is: one home.
+    /// Returns the weakest requirement: one replica.
     fn default() -> Self {
         Self::Homes(1)
     }
 }
 
 impl Need {
-    /// Whether only homes in the coordinator's region count.
+    /// Returns whether only replicas in the coordinator's region count.
     pub const fn is_local(self) -> bool {
         matches!(self, Self::Regional(regional) if regional.is_local())
     }
 
-    /// No fewer answers than this are ever enough.
+    /// Returns a lower bound on the number of responses needed.
     pub const fn at_least(self) -> u8 {
         match self {
             Self::Homes(homes) => homes,
@@ -207,89 +212,89 @@ impl Need {
         }
     }
 
-    /// The larger of two needs of one request.
+    /// Returns the stronger of two requirements of one request.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         match (self, other) {
             (Self::Homes(some), Self::Homes(others)) => Self::Homes(some.max(others)),
-            // One request has one level, and these count alike for reads and writes.
+            // A request has a single level, and regional levels are the same for reads and writes.
             (Self::Regional(_), _) => self,
             (_, Self::Regional(_)) => other,
         }
     }
 }
 
-/// How many homes a request waits for.
+/// A consistency level: the number of replicas that a request waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// What the keyspace says.
+    /// The keyspace's default.
     #[default]
     Keyspace,
-    /// One home.
+    /// One replica.
     One,
-    /// Two homes.
+    /// Two replicas.
     Two,
-    /// A majority of the homes.
+    /// A majority of the replicas.
     Quorum,
-    /// Every home.
+    /// All replicas.
     All,
-    /// So many homes: R of a read, W of a write.
+    /// This many replicas, not counting fallbacks: R for a read, W for a write.
     Homes(u8),
-    /// So many homes, or others in their place where the keyspace is sloppy.
+    /// This many nodes: replicas or, in a sloppy keyspace, fallbacks.
     Nodes(u8),
-    /// Homes counted by regions.
+    /// Replicas counted per region.
     Regional(Regional),
-    /// An assertion: refused unless the keyspace is linearizable.
+    /// Asserts that the keyspace is linearizable; the request is rejected otherwise.
     Linearizable,
-    /// Of a read: the coordinator's own copy and no other, whatever the keyspace promises. For who looks after copies, not for
-    /// who wants to know what a key holds.
+    /// Reads only the coordinator's own copy, bypassing the keyspace's guarantees. Meant for inspecting replicas, not
+    /// for applications.
     Own,
 }
 
-/// A keyspace does not have the level that was asked for.
+/// The error for a consistency level that the keyspace does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoSuchLevel {
-    /// More homes than it keeps copies, or none.
+    /// The number of replicas requested is zero or greater than N.
     HomesOutOfRange {
-        /// How many were asked for.
+        /// The number requested.
         asked: u8,
-        /// How many copies it keeps.
+        /// The keyspace's N.
         n: u8,
     },
-    /// It is not linearizable.
+    /// The keyspace is not linearizable.
     NotLinearizable,
-    /// It has one level, and another was asked for.
+    /// The keyspace has one fixed level, and the request specified another.
     LevelFixed,
 }
 
 impl Keyspace {
-    /// Whether a key begins as it must. Of several the one with the longest prefix keeps the key.
+    /// Returns whether a key starts with this keyspace's prefix. If several keyspaces match, the longest prefix wins.
     pub fn takes(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
     }
 
-    /// What its mode means.
+    /// Returns the rules of the keyspace's mode.
     pub const fn rules(&self) -> Rules {
         self.mode.rules()
     }
 
-    /// How many of N make a majority.
+    /// Returns the size of a majority of N.
     pub const fn majority(&self) -> u8 {
         self.n / 2 + 1
     }
 
-    /// A keyspace with N, R and W, whose copies are spread over all regions and which nobody but its homes keeps.
+    /// Creates a keyspace with the given N, R and W, strict quorums, and replicas spread over all regions.
     pub fn new(prefix: Bytes, mode: Mode, [n, r, w]: [u8; 3]) -> Self {
         Self { prefix, mode, n, r, w, sloppy: false, regions: BTreeMap::new(), level: None }
     }
 
-    /// Which answers a request needs.
+    /// Returns the responses that a request must wait for.
     ///
     /// # Errors
-    /// [`NoSuchLevel`]: the request cannot be done as asked.
+    /// [`NoSuchLevel`] if the keyspace does not support the requested level.
     pub fn need(&self, consistency: Consistency, is_read: bool) -> Result<Need, NoSuchLevel> {
         match (self.rules().levels, consistency, self.level) {
-            // Of a chain no member tells what it alone holds.
+            // A chain member never serves its local copy unchecked.
             (_, Consistency::Own, _) if is_read && self.rules().versions != Versions::Head => Ok(Need::Homes(1)),
             (Levels::Majority, Consistency::Regional(_), _) => Err(NoSuchLevel::LevelFixed),
             (Levels::PerRequest, Consistency::Regional(level), _)
@@ -301,7 +306,7 @@ impl Keyspace {
     fn homes(&self, consistency: Consistency, is_read: bool) -> Result<u8, NoSuchLevel> {
         let n = self.n;
         let homes = match (self.rules().levels, consistency) {
-            // Asking for a majority by name is the same thing said otherwise.
+            // `Quorum` is another name for the fixed level.
             (Levels::Majority, Consistency::Keyspace | Consistency::Linearizable | Consistency::Quorum) => {
                 self.majority()
             }
@@ -326,7 +331,7 @@ impl Keyspace {
         Ok(homes)
     }
 
-    /// Whether others may stand in for the homes of a request.
+    /// Returns whether a request at this level may use fallback replicas.
     pub fn is_sloppy(&self, consistency: Consistency) -> bool {
         use Consistency as C;
         let level = match (consistency, self.level) {
@@ -337,7 +342,7 @@ impl Keyspace {
         self.sloppy && (is_loose || matches!(level, C::Regional(regional) if regional.is_local()))
     }
 
-    /// Whether a read that needs these answers waits until as many homes hold what it found.
+    /// Returns whether a read with this requirement blocks until as many replicas hold its result.
     pub fn read_blocks_on_repair(&self, need: Need) -> bool {
         match (self.rules().repair, need) {
             (Repair::Always, _) => true,
@@ -370,7 +375,7 @@ mod tests {
             (lww(3, 1, 2), Consistency::Homes(0), true, Err(NoSuchLevel::HomesOutOfRange { asked: 0, n: 3 })),
             (lww(3, 1, 2), Consistency::Homes(4), true, Err(NoSuchLevel::HomesOutOfRange { asked: 4, n: 3 })),
             (lww(3, 1, 2), Consistency::Linearizable, true, Err(NoSuchLevel::NotLinearizable)),
-            // A register's numbers come from its copies, whatever r and w say.
+            // A register's quorum sizes follow from N; r and w are ignored.
             (register(3), Consistency::Keyspace, true, Ok(2)),
             (register(5), Consistency::Linearizable, false, Ok(3)),
             (register(3), Consistency::Homes(2), false, Ok(2)),

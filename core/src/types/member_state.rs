@@ -1,40 +1,43 @@
-//! What nodes say of each other's presence: the words of [`crate::message::MembershipMessage`], below it on purpose.
+//! SWIM member states and the gossip updates that carry them. They are defined apart from `MembershipMessage` so that
+//! they stay in a lower layer.
 
 use crate::types::id::{Boot, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Which word about a node is newer.
+/// The version of a member's state, which orders gossip updates about it. It plays the role of SWIM's incarnation
+/// number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank {
-    /// The epoch that admitted its life.
+    /// The epoch at which the member's incarnation was admitted.
     pub life: Epoch,
-    /// Its boot.
+    /// The member's boot.
     pub boot: Boot,
-    /// How often that boot has denied that it is gone.
+    /// The number of times that this boot has refuted a claim that it has failed.
     pub denials: u32,
 }
 
-/// Whether a node is there.
+/// A member's state according to the failure detector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Presence {
-    /// It is.
+    /// The member responds.
     #[default]
     Alive,
-    /// It does not answer, and may speak up.
+    /// The member failed to respond, and may still refute the suspicion.
     Suspect,
-    /// It has not.
+    /// The member did not refute the suspicion in time.
     Down,
 }
 
-/// A word about a node.
+/// A gossip update about a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rumour {
-    /// Which.
+    /// The member that the update is about.
     pub of: NodeId,
-    /// As it was when this was said.
+    /// The member's rank when the update was created.
     pub rank: Rank,
-    /// What is said.
+    /// The claimed state.
     pub presence: Presence,
-    /// Who has found it out itself: several who suspect somebody weigh more than one whom many repeat.
+    /// The node that made the observation. Independent suspicions count for more than one suspicion relayed by many
+    /// nodes.
     pub by: NodeId,
 }

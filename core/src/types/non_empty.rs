@@ -1,36 +1,36 @@
-//! One of something, and rarely more: never none, and no allocation for the usual case.
+//! A non-empty list that does not allocate in the common case of a single element.
 
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// A list that always has a first.
+/// A list with at least one element.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Several<T> {
-    /// There is always one.
+    /// The first element.
     pub first: T,
-    /// The others, in order.
+    /// The remaining elements, in order.
     pub more: Vec<T>,
 }
 
 impl<T> Several<T> {
-    /// A single one.
+    /// Creates a list with one element.
     pub const fn one(first: T) -> Self {
         Self { first, more: Vec::new() }
     }
 
-    /// All of a list, unless it is empty.
+    /// Converts a vector. Returns `None` if it is empty.
     pub fn of(list: Vec<T>) -> Option<Self> {
         let mut list = list.into_iter();
         let first = list.next()?;
         Some(Self { first, more: list.collect() })
     }
 
-    /// How many there are.
+    /// Returns the number of elements.
     pub fn count(&self) -> usize {
         1 + self.more.len()
     }
 
-    /// All, in order.
+    /// Iterates over the elements in order.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         core::iter::once(&self.first).chain(&self.more)
     }

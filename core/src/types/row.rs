@@ -1,13 +1,12 @@
-//! What a node keeps on its disk, as rows: which kind of thing, whose partition, and the thing's own name there.
+//! The row model of a node's storage: every row is identified by a kind, a partition and a key.
 //!
-//! A filing cabinet: a drawer for each kind, a folder in it for each partition of each group, sheets in order of their
-//! names. Rows are ordered by (kind, group, partition, key), so everything of one kind in one partition stands together:
-//! it is one [`RowRange`], to be read in pieces, streamed or dropped, without meeting anything else.
+//! Rows are ordered by (kind, group, partition, key), so all rows of one kind in one partition are contiguous. They
+//! form a [`RowRange`], which can be scanned in chunks, streamed or dropped without touching other rows.
 //!
-//! A row as bytes keeps that order: kind `u8`, group `u16` and partition `u16` big-endian, then the key as it is. The key
-//! comes last, so it needs neither a length nor an escape.
+//! The byte encoding preserves that order: kind as `u8`, group and partition as big-endian `u16`, then the raw key. The
+//! key comes last, so it needs no length prefix or escaping.
 //!
-//! Nothing here touches a disk.
+//! This module does no I/O.
 
 use crate::types::id::{GroupId, Key, PartitionId};
 use crate::types::version::Record;
@@ -16,32 +15,32 @@ use core::cmp::Ordering;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What a row is. The numbers are those on disk; none is ever used again for something else.
+/// The kind of a row. The discriminants are stored on disk and must never be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum RowKind {
-    /// A record of a key.
+    /// The record of a key.
     Data = 1,
-    /// That a value among the data ends, and when: by that, and then by the record's key.
+    /// An expiry index entry, ordered by expiry time and then by the record's key.
     Expiry = 2,
-    /// A record kept for a home that was away.
+    /// A record held as a fallback for an unreachable replica.
     Hint = 3,
-    /// Below which stamp deletions of a partition are settled.
+    /// The timestamp below which a partition's deletions are settled.
     Floor = 4,
-    /// What is known of a client's session in a partition.
+    /// A client's session state in a partition.
     Session = 5,
     /// A fact about this node itself.
     Fact = 6,
-    /// An entry of the configuration log.
+    /// A Raft log entry.
     Config = 7,
-    /// The key of a record that stands here among the data, and of which a home has missed something.
+    /// A key-only hint: the key of a local data record that a replica missed a write to.
     Missed = 8,
-    /// Updates of a chain: see [`crate::update`].
+    /// A chain's update log.
     Chain = 9,
 }
 
 impl RowKind {
-    /// Every kind, in order.
+    /// All kinds, in order.
     pub const ALL: [Self; 9] = [
         Self::Data,
         Self::Expiry,
@@ -54,12 +53,13 @@ impl RowKind {
         Self::Chain,
     ];
 
-    /// The kind of this number.
+    /// Returns the kind with this discriminant.
     pub fn of(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 
-    /// Whether its rows hold records, which merge; all others hold bytes, which are replaced.
+    /// Returns whether rows of this kind hold records, which are merged. All other rows hold bytes, which are
+    /// overwritten.
     pub fn holds_records(self) -> bool {
         match self {
             Self::Data | Self::Hint => true,
@@ -69,7 +69,7 @@ impl RowKind {
         }
     }
 
-    /// Whether its rows belong to the node as a whole and to no partition.
+    /// Returns whether rows of this kind belong to the node as a whole and not to a partition.
     pub fn is_own(self) -> bool {
         match self {
             Self::Fact | Self::Config => true,
@@ -81,15 +81,15 @@ impl RowKind {
 /// All rows of one kind in one partition of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RowRange {
-    /// What they are.
+    /// The kind of the rows.
     pub kind: RowKind,
-    /// Whose partition.
+    /// The partition's placement group.
     pub group: GroupId,
-    /// Which partition of it.
+    /// The partition.
     pub partition: PartitionId,
 }
 
-/// Field by field, in one comparison: every look at a row compares a dozen ranges.
+/// Compares all fields as one integer, because every row lookup compares about a dozen ranges.
 impl Ord for RowRange {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
@@ -104,50 +104,50 @@ impl PartialOrd for RowRange {
     }
 }
 
-/// The name of one row.
+/// The identifier of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Row {
-    /// Where it stands.
+    /// The range that contains the row.
     pub range: RowRange,
-    /// Its own name there: the record's key, a number, or nothing where a partition has one such row.
+    /// The row's key within the range: a record's key, a number, or empty if a partition has only one such row.
     pub key: Bytes,
 }
 
-/// What a row holds.
+/// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowValue {
-    /// In rows whose kind holds records.
+    /// A record, for kinds that hold records.
     Record(Record),
-    /// In all others: their protocol knows what it means.
+    /// Opaque bytes, interpreted by the protocol that owns the row.
     Bytes(Bytes),
 }
 
 impl RowRange {
-    /// Bytes of a range at the beginning of its rows' names.
+    /// Length of the range prefix of an encoded row key.
     pub const ENCODED_BYTES: usize = 5;
 
-    /// The records of a partition.
+    /// Returns the range of a partition's data records.
     pub const fn data(group: GroupId, partition: PartitionId) -> Self {
         Self { kind: RowKind::Data, group, partition }
     }
 
-    /// The node's own rows of a kind.
+    /// Returns the range of the node's own rows of a kind.
     pub const fn own(kind: RowKind) -> Self {
         Self { kind, group: GroupId(0), partition: PartitionId(0) }
     }
 
-    /// A row of this range.
+    /// Returns the row with this key in the range.
     pub fn row(self, key: Bytes) -> Row {
         Row { range: self, key }
     }
 
-    /// As the bytes with which the names of its rows begin.
+    /// Returns the prefix shared by the encoded keys of all rows in the range.
     pub fn encode(self) -> [u8; Self::ENCODED_BYTES] {
         let ([g, h], [p, q]) = (u16::from(self.group.0).to_be_bytes(), self.partition.0.to_be_bytes());
         [self.kind as u8, g, h, p, q]
     }
 
-    /// The range that these bytes name.
+    /// Decodes a range prefix. Returns `None` if it is invalid.
     pub fn decode(bytes: [u8; Self::ENCODED_BYTES]) -> Option<Self> {
         let [kind, g, h, p, q] = bytes;
         let group = GroupId(u8::try_from(u16::from_be_bytes([g, h])).ok()?);
@@ -156,28 +156,28 @@ impl RowRange {
 }
 
 impl Row {
-    /// The longest key of a row: a record's key with some room for what a kind puts before it.
+    /// Maximum length of a row's key: a record's key plus space for a kind-specific prefix.
     pub const KEY_BYTES_MAX: usize = Key::BYTES_MAX + 32;
 
-    /// The record of a key.
+    /// Returns the data row of a key.
     pub fn data(group: GroupId, partition: PartitionId, key: Key) -> Self {
         RowRange::data(group, partition).row(key.into_bytes())
     }
 
-    /// Appends the row as bytes that sort as rows do.
+    /// Appends the row's order-preserving encoding to `out`.
     pub fn put(&self, out: &mut impl BufMut) {
         out.put_slice(&self.range.encode());
         out.put_slice(&self.key);
     }
 
-    /// The row as bytes that sort as rows do.
+    /// Returns the row's order-preserving encoding.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(RowRange::ENCODED_BYTES + self.key.len());
         self.put(&mut out);
         out.freeze()
     }
 
-    /// The row of these bytes; its key is a slice of them.
+    /// Decodes a row, whose key is then a slice of `bytes`. Returns `None` if the encoding is invalid.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let range = RowRange::decode(*bytes.first_chunk()?)?;
         let key = bytes.slice(RowRange::ENCODED_BYTES..);
@@ -186,7 +186,7 @@ impl Row {
 }
 
 impl RowValue {
-    /// The record, where the kind of the row says that it is one.
+    /// Returns the record, if the row holds one.
     pub fn record(&self) -> Option<&Record> {
         match self {
             Self::Record(record) => Some(record),
@@ -194,7 +194,7 @@ impl RowValue {
         }
     }
 
-    /// The record, where the kind of the row says that it is one.
+    /// Returns the record, if the row holds one.
     pub fn into_record(self) -> Option<Record> {
         match self {
             Self::Record(record) => Some(record),
@@ -202,7 +202,7 @@ impl RowValue {
         }
     }
 
-    /// Bytes that it takes, roughly: what bounds of scans count.
+    /// Returns the approximate size in bytes, as counted by scan limits.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Record(record) => record.encoded_bytes(),
@@ -211,8 +211,8 @@ impl RowValue {
     }
 }
 
-/// What survives of a log record whose bytes are damaged: which kind of row it wrote and in which partition. As a number
-/// for the log's index: kind in the upper 4 bits, then 14 of group and 14 of partition.
+/// The row kind and partition that a log record wrote to. It is kept in the log's index, so it survives corruption of
+/// the record. Packed into 32 bits: kind in the upper 4, then 14 for the group and 14 for the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Label(pub RowRange);
 
@@ -220,7 +220,7 @@ impl Label {
     const BITS: u32 = 14;
     const MASK: u32 = (1 << Self::BITS) - 1;
 
-    /// As the log carries it.
+    /// Returns the packed form that the log stores.
     pub fn number(self) -> u32 {
         let Self(RowRange { kind, group, partition }) = self;
         let (group, partition) = (u32::from(group.0), u32::from(partition.0));
@@ -228,7 +228,7 @@ impl Label {
         u32::from(kind as u8) << (2 * Self::BITS) | group << Self::BITS | partition
     }
 
-    /// The label of a number; `None` if no record of ours has it.
+    /// Unpacks a label. Returns `None` if the number is not a valid label.
     pub fn of(number: u32) -> Option<Self> {
         let kind = RowKind::of((number >> (2 * Self::BITS)) as u8)?;
         let group = GroupId(u8::try_from(number >> Self::BITS & Self::MASK).ok()?);
@@ -272,7 +272,7 @@ mod tests {
             prop_assert_eq!(a.encode().cmp(&b.encode()), a.cmp(&b));
             prop_assert_eq!(Row::decode(&a.encode()), Some(a.clone()));
             let starts = a.encode().starts_with(&b.range.encode());
-            prop_assert_eq!(starts, a.range == b.range, "a range is exactly what begins with its bytes");
+            prop_assert_eq!(starts, a.range == b.range, "a row is in a range exactly if it starts with the range's prefix");
         }
         #[test]
         fn a_label_names_its_range(range in range()) {

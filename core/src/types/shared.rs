@@ -1,28 +1,28 @@
-//! Something that clones share until one of them changes it.
+//! A copy-on-write pointer.
 
 use alloc::sync::Arc;
 use core::fmt;
 use core::ops::Deref;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A value that is cheap to clone. Written down, it is written out in full, as if it were not shared.
+/// A copy-on-write value that is cheap to clone. It serializes exactly like the inner value.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Shared<T>(Arc<T>);
 
 impl<T> Shared<T> {
-    /// Nobody else has it yet.
+    /// Wraps a value.
     pub fn new(value: T) -> Self {
         Self(Arc::new(value))
     }
 }
 
 impl<T: Clone> Shared<T> {
-    /// To change it: copies it first if a clone still has it, so that no clone ever sees the change.
+    /// Returns a mutable reference, first copying the value if it is shared, so that clones never see the change.
     pub fn change(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
 
-    /// The value itself; a copy of it if a clone still has it.
+    /// Returns the inner value, copying it if it is shared.
     pub fn into_inner(self) -> T {
         Arc::unwrap_or_clone(self.0)
     }

@@ -1,80 +1,81 @@
-//! Time as the core sees it: whole microseconds, always handed in, never asked for.
+//! Time types of the core. All times are whole microseconds and are passed in by the host; the core never reads a
+//! clock.
 //!
-//! Two clocks, two types. [`Instant`] is monotonic and drives timers; [`WallTime`] is what a node's calendar clock
-//! claims, may jump either way, and feeds the hybrid logical clock only.
+//! [`Instant`] is monotonic and drives timers. [`WallTime`] is a wall-clock reading: it may jump in either direction
+//! and feeds only the hybrid logical clock.
 
 use core::ops::{Add, Sub};
 use serde::{Deserialize, Serialize};
 
-/// A point on a node's monotonic clock, in microseconds since some start of the host's choosing.
+/// A point on a node's monotonic clock, in microseconds since an origin chosen by the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Instant(u64);
 
-/// A span of time in microseconds.
+/// A duration in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Duration(u64);
 
-/// What a calendar clock shows: microseconds since 1970-01-01 UTC. Never trusted, never used for timers.
+/// A wall-clock reading, in microseconds since 1970-01-01 UTC. It may be wrong, and is never used for timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WallTime(u64);
 
-/// Both clocks, read by the host when it delivers an input and recorded with it.
+/// Readings of both clocks. The host takes them when it delivers an input and records them with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Now {
-    /// For timers and deadlines.
+    /// The monotonic clock, for timers and deadlines.
     pub monotonic: Instant,
-    /// For the hybrid logical clock.
+    /// The wall clock, for the hybrid logical clock.
     pub wall: WallTime,
 }
 
 impl Instant {
-    /// The clock's start.
+    /// The clock's origin.
     pub const ZERO: Self = Self(0);
-    /// So many microseconds after the start.
+    /// Returns the instant this many microseconds after the origin.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
-    /// Microseconds since the start.
+    /// Returns the microseconds since the origin.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
-    /// How long ago `earlier` was; zero when it lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration(self.0.saturating_sub(earlier.0))
     }
 }
 
 impl Duration {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: Self = Self(0);
-    /// So many microseconds.
+    /// Creates a duration from microseconds.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
-    /// So many milliseconds; saturates.
+    /// Creates a duration from milliseconds, saturating on overflow.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000))
     }
-    /// So many seconds; saturates.
+    /// Creates a duration from seconds, saturating on overflow.
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000_000))
     }
-    /// In microseconds.
+    /// Returns the duration in microseconds.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
-    /// By how much the monotonic clocks of two nodes may differ over this span: 1 % and a millisecond.
+    /// Returns how far the monotonic clocks of two nodes may drift apart over this duration: 1% plus 1 ms.
     pub(crate) const fn clock_drift(self) -> Self {
         Self(self.0 / 100 + 1_000)
     }
 }
 
 impl WallTime {
-    /// So many microseconds since 1970.
+    /// Creates a reading from microseconds since the Unix epoch.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
-    /// Microseconds since 1970.
+    /// Returns the microseconds since the Unix epoch.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
@@ -82,7 +83,7 @@ impl WallTime {
 
 impl Add<Duration> for Instant {
     type Output = Self;
-    /// Saturates: a deadline beyond the end of time never comes, which is what the caller means.
+    /// Saturates, so that an overflowing deadline never fires, as the caller intends.
     fn add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(span.0))
     }

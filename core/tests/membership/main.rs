@@ -1,4 +1,5 @@
-//! What the failure detector promises of time and traffic, on the network of `examples/membership`: a few seeds, in seconds.
+//! Tests the failure detector's bounds on detection time and traffic. Uses the network of `examples/membership` with a
+//! few seeds, and runs in seconds.
 
 #[path = "../../examples/membership/host.rs"]
 mod host;
@@ -26,9 +27,9 @@ fn nobody_who_is_there_is_called_down_while_the_network_is_quiet() {
     }
 }
 
-/// In seconds, since a node asks somebody each second. Whoever has crashed is asked by somebody within seven, but once in a thousand
-/// times; two thirds of one later he is suspected, and has four to speak up. Two more are for others who suspect him as well, and
-/// for the news to go round.
+/// The bound is in seconds, since each node probes one member per second. In 999 of 1,000 cases, a crashed member is
+/// probed within 7 s. It is suspected 0.67 s later and then has 4 s to refute. Another 2 s allow for confirmations from
+/// other members and for dissemination.
 #[test]
 fn who_has_crashed_is_called_down_by_everybody_in_time() {
     let bound = 7.0 + 0.67 + 4.0 + 2.0;
@@ -44,7 +45,7 @@ fn who_has_crashed_is_called_down_by_everybody_in_time() {
 fn a_member_at_rest_says_as_much_however_many_there_are() {
     let said = [5, 40].map(|count| runs::rest(members(count), 60, 7));
     for (messages, bytes) in said {
-        assert!(messages <= 2.0, "a question and an answer each second, not {messages}");
-        assert!(bytes <= 130.0, "{bytes} bytes a second");
+        assert!(messages <= 2.0, "expected one ping and one ack per second, got {messages} messages");
+        assert!(bytes <= 130.0, "{bytes} bytes per second");
     }
 }

@@ -1,4 +1,4 @@
-//! Homes compare what they hold, told as stories.
+//! Anti-entropy tests.
 
 use crate::clocks::repair;
 use crate::harness::{Cluster, delete, told_of_changes};
@@ -27,15 +27,15 @@ fn differed(cluster: &Cluster) -> u64 {
     keys.sum()
 }
 
-/// How often a node has found another one equal so far.
+/// Returns how many comparisons have found node `id` in sync with node `with`.
 fn found_equal(cluster: &Cluster, id: u32, with: u32) -> usize {
     let wanted = Notice::Repair(RepairNotice::Equal { with: NodeId(with) });
     cluster.hosts[&id].notices.iter().filter(|notice| **notice == wanted).count()
 }
 
-/// `id` holds a newer version that nobody else has heard of.
+/// Stores a newer version of the key on node `id` only.
 fn write_alone(cluster: &mut Cluster, id: u32, k: &str, text: &'static str) {
-    let Some(Record::Stamped(old)) = cluster.held(id, k).cloned() else { panic!("one write") };
+    let Some(Record::Stamped(old)) = cluster.held(id, k).cloned() else { panic!("expected a last-write-wins record") };
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     repair(cluster, id, k, version, text);
 }
@@ -57,7 +57,7 @@ fn what_one_home_lacks_comes_to_it_and_nobody_reads() {
     }
     let equal = found_equal(&cluster, 1, 2);
     run_for(&mut cluster, 6);
-    assert!(found_equal(&cluster, 1, 2) > equal, "and that is found out");
+    assert!(found_equal(&cluster, 1, 2) > equal, "a later round finds the replicas in sync");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_restart_reads_its_sums_again_while_writes_go_on() {
     (0..50).for_each(|number| drop(cluster.put(1, &format!("k{number}"), "a")));
     cluster.crash(2);
     cluster.restart(2);
-    // Its storage is slow: some writes end before a piece is read, and some after.
+    // Slow its storage, so that some writes complete before a page is scanned and some after.
     for round in 0..20 {
         cluster.hosts.get_mut(&2).unwrap().holds_back = round % 2 == 0;
         cluster.put(1, &format!("k{}", 3 * round % 50), "b");
@@ -80,7 +80,7 @@ fn a_restart_reads_its_sums_again_while_writes_go_on() {
     let (before, keys) = (found_equal(&cluster, 2, 1), differed(&cluster));
     run_for(&mut cluster, 12);
     assert!(found_equal(&cluster, 2, 1) > before);
-    assert_eq!(differed(&cluster), keys, "there was nothing to bring any more");
+    assert_eq!(differed(&cluster), keys, "the rebuilt hashes must cause no spurious differences");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn equal_homes_say_two_numbers_a_round() {
 
 #[test]
 fn whoever_wants_to_know_need_not_wait_for_anybodys_turn() {
-    // No schedule at all.
+    // Disable periodic anti-entropy.
     let mut cluster = Cluster::with(4, Config { repair_interval: Duration::ZERO, ..told_of_changes() });
     (0..20).for_each(|number| drop(cluster.put(1, &format!("k{number}"), "a")));
     run_for(&mut cluster, 5);
@@ -113,5 +113,5 @@ fn whoever_wants_to_know_need_not_wait_for_anybodys_turn() {
     let lacked: Vec<u32> = others.iter().copied().filter(|&id| cluster.held(id, "k1").is_some()).collect();
     let equal = compare(&mut cluster);
     assert!(!lacked.is_empty() && lacked.iter().all(|id| !equal.contains(id)), "{equal:?} {lacked:?}");
-    assert_eq!(compare(&mut cluster), others, "what they lacked was brought");
+    assert_eq!(compare(&mut cluster), others, "the first comparison repaired the stale replicas");
 }

@@ -1,4 +1,4 @@
-//! Chains: one order of updates, conditions that are judged once, and members that come and go.
+//! Chain replication tests: total order of updates, conditional writes evaluated once, and membership changes.
 
 use crate::harness::{Cluster, delete, get, key, put, value};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ fn attempt(when: Condition, then: Edit) -> ClientRequest {
     ClientRequest { command: Command::Attempt(Attempt { when, then, tells: true }), ..get(KEY) }
 }
 
-/// What was there before; or what is there, since the condition does not hold.
+/// Returns `Ok` with the previous value, or `Err` with the current value if the condition failed.
 fn told(response: &ClientResponse) -> Result<Option<Bytes>, Option<Bytes>> {
     match &response.outcome {
         Outcome::Changed { before } => Ok(before.clone()),
@@ -30,14 +30,14 @@ fn told(response: &ClientResponse) -> Result<Option<Bytes>, Option<Bytes>> {
     }
 }
 
-/// Who serves the key, as a node knows it.
+/// Returns the serving members of the key's chain, in the view of node `on`.
 fn serving(cluster: &Cluster, on: u32) -> Vec<u32> {
     let state: &ClusterState = cluster.hosts[&on].node.cluster().unwrap();
     let place = state.place(&key(KEY)).unwrap();
     state.replicas(place.group, place.partition).chain().serving.iter().map(|node| node.0).collect()
 }
 
-/// A node is gone, and the others notice.
+/// Crashes a node and notifies the others that it is unreachable.
 fn crash(cluster: &mut Cluster, id: u32) {
     cluster.crash(id);
     let others: Vec<u32> = cluster.ids().into_iter().filter(|other| *other != id).collect();
@@ -62,7 +62,7 @@ fn every_node_reads_what_any_node_has_written() {
     assert_eq!(value(&cluster.get(1, KEY)), "(missing)");
     cluster.run_for(Duration::from_secs(1));
     for id in cluster.homes(KEY) {
-        assert!(cluster.held(id, KEY).unwrap().is_deleted(), "it is among the data of n{id}");
+        assert!(cluster.held(id, KEY).unwrap().is_deleted(), "the deletion is applied on n{id}");
     }
 }
 
@@ -108,17 +108,17 @@ fn whoever_dies_is_left_out_and_comes_back() {
         crash(&mut cluster, dies);
         let call = cluster.ask(others[0], put(KEY, "meanwhile"));
         cluster.run_for(Duration::from_millis(900));
-        assert_eq!(cluster.answers[&call].outcome, Outcome::Stored, "member {at} of the chain is gone");
+        assert_eq!(cluster.answers[&call].outcome, Outcome::Stored, "the write succeeds without chain member {at}");
         assert_eq!(serving(&cluster, others[1]).len(), 2);
         assert_eq!(value(&cluster.get(others[1], KEY)), "meanwhile");
 
         cluster.restart(dies);
         cluster.heal();
         cluster.run_for(Duration::from_secs(3));
-        assert_eq!(serving(&cluster, dies).last(), Some(&dies), "it stands at the end");
+        assert_eq!(serving(&cluster, dies).last(), Some(&dies), "the node rejoins as the tail");
         cluster.put(others[0], KEY, "after");
         assert_eq!(value(&cluster.get(dies, KEY)), "after");
-        // And knows what it has missed, should it be the last that is left.
+        // It also has the writes it missed, in case it is the last member left.
         others.iter().for_each(|other| crash(&mut cluster, *other));
         assert_eq!(cluster.held(dies, KEY).map(|record| record.is_deleted()), Some(false));
     }
@@ -131,7 +131,7 @@ fn a_request_has_one_effect_though_its_head_dies() {
     let chain = serving(&cluster, 1);
     let outside = (1..=4).find(|id| !chain.contains(id)).unwrap();
     let add = || attempt(Condition::Always, Edit::Add(1));
-    // The second member has the update, and nobody hears of it any more.
+    // The second member receives the update, and all further messages are lost.
     let call = cluster.ask(outside, add());
     cluster.deliver_between(outside, chain[0]);
     cluster.deliver_between(chain[0], chain[1]);
@@ -139,7 +139,7 @@ fn a_request_has_one_effect_though_its_head_dies() {
     crash(&mut cluster, chain[0]);
     cluster.run_for(Duration::from_millis(1_500));
     let outcome = &cluster.answers[&call].outcome;
-    // Nobody knows any more what was there before.
+    // The previous value is no longer known, so the outcome is indeterminate.
     assert!(matches!(outcome, Outcome::Unknown), "{outcome:?}");
     assert_eq!(value(&cluster.get(outside, KEY)), "1");
     assert_eq!(told(&cluster.answer(outside, add()).unwrap()), Ok(Some(bytes("1"))));
@@ -164,7 +164,7 @@ fn who_is_cut_off_answers_nothing_that_is_old() {
         let call = cluster.ask(alone, get(KEY));
         cluster.run_for(Duration::from_millis(1_200));
         let refused = Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 });
-        assert_eq!(cluster.answers[&call].outcome, refused, "n{alone} knows nothing of the others");
+        assert_eq!(cluster.answers[&call].outcome, refused, "isolated n{alone} must not serve the read");
         cluster.heal();
         cluster.run_for(Duration::from_secs(4));
         assert_eq!(value(&cluster.get(alone, KEY)), text);
@@ -178,7 +178,7 @@ fn under_its_lease_a_member_answers_alone_and_nobody_goes_on_without_it() {
     cluster.run_for(Duration::from_secs(1));
     cluster.put(1, KEY, "old");
     for alone in 1..=3 {
-        // It has a lease once somebody reads there.
+        // The first read makes the node acquire a lease.
         cluster.get(alone, KEY);
         cluster.run_for(Duration::from_millis(200));
         let old = value(&cluster.get(alone, KEY));
@@ -196,11 +196,18 @@ fn under_its_lease_a_member_answers_alone_and_nobody_goes_on_without_it() {
             is_written |= cluster.answers.contains_key(&write);
             let read = cluster.ask(alone, get(KEY));
             let answer = cluster.answers.get(&read).map(value);
-            assert!(!is_written || answer.is_none(), "n{alone} shows {answer:?}, and n{} has written", others[0]);
+            assert!(
+                !is_written || answer.is_none(),
+                "n{alone} returned {answer:?} after n{} completed a write",
+                others[0]
+            );
             assert!(answer.is_none_or(|answer| answer == old));
             alone_for += u32::from(cluster.answers.contains_key(&read));
         }
-        assert!(alone_for >= 5 && is_written, "it answers alone for a while: {alone_for} times");
+        assert!(
+            alone_for >= 5 && is_written,
+            "expected local reads under the lease and then a completed write; got {alone_for} reads"
+        );
         cluster.heal();
         cluster.run_for(Duration::from_secs(4));
         assert_eq!((value(&cluster.get(alone, KEY)), serving(&cluster, alone).len()), (text, 3));
@@ -215,7 +222,7 @@ fn after_all_have_died_any_one_of_them_goes_on() {
     let outside: Vec<u32> = (1..=5).filter(|id| !chain.contains(id)).collect();
     cluster.put(outside[0], KEY, "kept");
     chain.iter().for_each(|id| crash(&mut cluster, *id));
-    // Three of the five vote again, and two of the chain are gone for good.
+    // Three of the five voters are up again. Two chain members stay down.
     cluster.restart(chain[2]);
     for other in &outside {
         cluster.handle(*other, quorate_core::Input::PeerBack { peer: quorate_core::types::id::NodeId(chain[2]) });
@@ -243,7 +250,7 @@ fn a_group_of_chains_is_one_of_its_own() {
 fn what_comes_twice_is_not_answered_with_more_of_the_same() {
     let mut cluster = Cluster::deciding(3);
     cluster.run_for(Duration::from_secs(1));
-    let [head, next, _] = serving(&cluster, 1)[..] else { panic!("all three serve") };
+    let [head, next, _] = serving(&cluster, 1)[..] else { panic!("all three members are serving") };
     let write = |cluster: &mut Cluster, text| {
         cluster.ask(head, put(KEY, text));
         cluster.deliver_between(head, head);
@@ -252,7 +259,7 @@ fn what_comes_twice_is_not_answered_with_more_of_the_same() {
     let first = write(&mut cluster, "one");
     let second = write(&mut cluster, "two");
     assert_eq!((first.len(), second.len()), (1, 1));
-    // The second is still on its way when the first comes again.
+    // The first update is duplicated while the second is still in flight.
     for _ in 0..2 {
         cluster.hear(next, head, first[0].clone());
     }
@@ -260,7 +267,7 @@ fn what_comes_twice_is_not_answered_with_more_of_the_same() {
     assert_eq!(
         cluster.take_waiting(head, next).len(),
         0,
-        "each word would bring one more of them, and each of these a word"
+        "a duplicate ack must not cause a retransmission, which would cause another ack"
     );
     cluster.hear(next, head, second[0].clone());
     cluster.deliver();
@@ -275,23 +282,23 @@ fn whoever_answers_and_is_too_slow_is_left_out_for_a_while() {
         let chain = serving(&cluster, 1);
         let (head, slow) = (chain[0], chain[at]);
         cluster.put(head, KEY, "before");
-        // Its disk takes nothing for now; it speaks as ever.
+        // Stall its disk. It still sends and receives messages.
         cluster.hosts.get_mut(&slow).unwrap().holds_back = true;
         cluster.ask(head, put(KEY, "slow"));
         cluster.run_for(Duration::from_millis(1_000));
-        assert_eq!(serving(&cluster, head).len(), 3, "it may pass");
+        assert_eq!(serving(&cluster, head).len(), 3, "a brief stall does not remove the member");
         cluster.run_for(Duration::from_millis(1_500));
         assert_eq!(serving(&cluster, head).len(), 2);
         assert_eq!(cluster.put(head, KEY, "after").outcome, Outcome::Stored);
         cluster.hosts.get_mut(&slow).unwrap().holds_back = false;
         cluster.release_storage(slow);
         cluster.run_for(Duration::from_secs(40));
-        assert_eq!(serving(&cluster, head).last(), Some(&slow), "it gets another chance");
+        assert_eq!(serving(&cluster, head).last(), Some(&slow), "the member rejoins as the tail");
     }
 }
 
-/// A process was stopped for five seconds, took the others for slow, and let none of them in again for half a minute: then it was the
-/// only one left, and its clients waited for as long as it was stopped the next time.
+/// A head that was paused must not conclude that the other members are slow. It would remove them for half a minute and
+/// be the only member left, so its next pause would block all clients.
 #[test]
 fn who_has_stood_still_leaves_nobody_out_for_that() {
     let mut cluster = Cluster::deciding(3);
@@ -303,7 +310,7 @@ fn who_has_stood_still_leaves_nobody_out_for_that() {
     cluster.stand_still(chain[0]);
     cluster.run_for(Duration::from_millis(1_500));
     cluster.proceed(chain[0]);
-    // It hears that the others are there before the answer that it waits for.
+    // It sees that the others are alive before it receives the ack it is waiting for.
     cluster.run_for(Duration::from_millis(100));
     cluster.hosts.get_mut(&chain[1]).unwrap().holds_back = false;
     cluster.release_storage(chain[1]);
@@ -318,20 +325,20 @@ fn who_is_removed_still_answers_who_has_asked() {
     cluster.run_for(Duration::from_secs(1));
     cluster.put(1, KEY, "1");
     cluster.propose(1, &Change::Leave { node: NodeId(4), is_lost: false });
-    // Whoever asks at the last moment is asked about by one whom nobody hears any more.
+    // A last-moment read is forwarded by a node that the others already ignore.
     let mut calls = Vec::new();
     while cluster.hosts[&4].node.standing() == Standing::Member {
         calls.push(cluster.ask(4, get(KEY)));
         cluster.run_for(Duration::from_millis(2));
-        assert!(calls.len() < 50_000, "it leaves");
+        assert!(calls.len() < 50_000, "the node leaves the cluster");
     }
     cluster.run_for(Duration::from_secs(2));
     let unanswered = calls.iter().filter(|call| !cluster.answers.contains_key(call));
-    assert_eq!(unanswered.count(), 0, "of {}", calls.len());
+    assert_eq!(unanswered.count(), 0, "unanswered requests out of {}", calls.len());
 }
 
-/// One direction alone is cut: it hears nobody, and all others hear it. So it seems to be there to whoever asks it for something, and
-/// to itself everybody else seems to be gone.
+/// An asymmetric partition: the node receives nothing, but its own messages arrive. It appears alive to the others,
+/// while all others appear down to it.
 #[test]
 fn who_hears_nobody_is_left_out_though_it_goes_on_speaking() {
     for at in 0..3 {
@@ -342,19 +349,23 @@ fn who_hears_nobody_is_left_out_though_it_goes_on_speaking() {
         let outside = cluster.ids().into_iter().find(|id| !chain.contains(id)).unwrap();
         cluster.put(outside, KEY, "before");
         cluster.deafen(deaf);
-        cluster.ask(deaf, put(KEY, "nobody answers that"));
+        cluster.ask(deaf, put(KEY, "unanswered"));
         let patient = ClientRequest { timeout: Some(Duration::from_secs(10)), ..put(KEY, "after") };
         let call = cluster.ask(outside, patient);
         cluster.run_for(Duration::from_secs(1));
-        assert_eq!(cluster.answers[&call].outcome, Outcome::Stored, "without n{deaf}, in place {at} of the chain");
+        assert_eq!(
+            cluster.answers[&call].outcome,
+            Outcome::Stored,
+            "the write succeeds without n{deaf}, at position {at} of the chain"
+        );
         cluster.run_for(Duration::from_secs(3));
         let rest: Vec<u32> = chain.iter().copied().filter(|id| *id != deaf).collect();
-        assert_eq!(serving(&cluster, outside), rest, "and it leaves nobody out");
+        assert_eq!(serving(&cluster, outside), rest, "the faulty node must not remove other members");
     }
 }
 
-/// Clients write to hundreds of partitions, each now and then. What one has committed waits for its turn to go to the data, and says
-/// nothing of how long the next update has waited.
+/// Clients write occasionally to each of hundreds of partitions. A committed update that waits to be applied must not
+/// count toward the waiting time of the next one.
 #[test]
 fn a_quiet_partition_is_no_silent_member() {
     let mut cluster = Cluster::finely_divided();
@@ -369,7 +380,7 @@ fn a_quiet_partition_is_no_silent_member() {
             }
         }
     }
-    assert_eq!(epoch(&cluster), before, "nobody was left out");
+    assert_eq!(epoch(&cluster), before, "no chain member was removed");
 }
 
 #[test]
@@ -386,7 +397,7 @@ fn who_does_not_answer_is_asked_for_rows_ever_less() {
     cluster.heard.clear();
     cluster.run_for(Duration::from_secs(10));
     let asked = cluster.heard.iter().filter(|kind| kind.name() == "FetchRows").count();
-    // Of 16 partitions; asked every time that a word could have been lost it would be 480.
+    // There are 16 partitions. Without backoff there would be 480 requests.
     assert!((16..240).contains(&asked), "{asked}");
 }
 
@@ -400,7 +411,7 @@ fn who_loses_its_disk_while_it_joins_is_let_in_again() {
     cluster.lost_kind = Some("Rows");
     cluster.restart(3);
     cluster.run_for(Duration::from_secs(2));
-    // Its place is given to the new life before anybody has missed the old one.
+    // Admit the new incarnation before any node has detected the failure of the old one.
     cluster.come_back_blank(3, 777);
     let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
     let member = Member::new(NodeId(3), "z", "r3");

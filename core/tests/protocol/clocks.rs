@@ -1,4 +1,5 @@
-//! Clocks go wrong and are mended: no write is acknowledged and never seen, and writes work again by themselves.
+//! Clock fault tests: no acknowledged write stays invisible, and writes resume automatically once the clocks are
+//! corrected.
 
 use crate::harness::{Cluster, get, presenting, put, value, with_context};
 use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
@@ -15,12 +16,12 @@ fn at_one(request: ClientRequest) -> ClientRequest {
     ClientRequest { consistency: Consistency::One, ..request }
 }
 
-/// A version so many microseconds ahead of the true time.
+/// Returns a version that is `ahead` microseconds ahead of the true time.
 fn version(cluster: &Cluster, ahead: u64, by: &Version) -> Version {
     Version { hlc: Hlc::of_wall(cluster.wall(2)).later_by(Duration::from_micros(ahead)), ..*by }
 }
 
-/// `to` comes to hold a value that exists already, as by a repair.
+/// Stores an existing version on node `to`, as a repair would.
 pub(crate) fn repair(cluster: &mut Cluster, to: u32, k: &str, version: Version, value: &'static str) {
     let from = if to == 1 { 2 } else { 1 };
     let request = quorate_core::types::id::RequestId {
@@ -53,21 +54,26 @@ fn a_node_whose_clock_is_wrong_stamps_nothing_and_says_so() {
         let mut cluster = Cluster::new(3);
         let before = cluster.put(2, "k", "before");
         cluster.hosts.get_mut(&1).unwrap().wall_ahead = off;
-        // At once: its wall has stepped against its other clock.
+        // Detected immediately, because the wall clock jumped relative to the monotonic clock.
         let refused = cluster.put(1, "k", "never");
         let Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros: Some(ahead) }) = refused.outcome else {
             panic!("{off}: {:?}", refused.outcome)
         };
-        assert!((ahead - off).abs() < 10_000, "{ahead} instead of {off}");
+        assert!((ahead - off).abs() < 10_000, "reported offset {ahead}, expected {off}");
         cluster.run_for(SECOND);
         for id in [1, 2, 3] {
-            assert_eq!(cluster.held(id, "k").map(Record::summary), Some(before.version.into()), "not even at home");
+            assert_eq!(
+                cluster.held(id, "k").map(Record::summary),
+                Some(before.version.into()),
+                "the rejected write is stored on no replica"
+            );
         }
-        // Others go on, and it takes part in their writes; what needs no clock is served by it.
+        // The other nodes continue, and node 1 still replicates their writes. It also serves requests that need no
+        // clock.
         let written = cluster.put(2, "k", "after");
         assert_eq!((written.outcome, value(&cluster.get(1, "k"))), (Outcome::Stored, "after".into()));
         assert_eq!(cluster.put(1, "reg/x", "a").outcome, Outcome::Stored);
-        // The clock is mended, and nobody has to do anything.
+        // Once the clock is corrected, writes resume without intervention.
         cluster.set_walls(&[1], 0);
         assert_eq!(cluster.put(1, "k", "again").outcome, Outcome::Stored);
         assert_eq!(value(&cluster.get(3, "k")), "again", "{off}");
@@ -84,7 +90,7 @@ fn silence_takes_no_trust_away_and_who_starts_alone_counts_for_nothing() {
     cluster.crash(1);
     cluster.restart(1);
     cluster.run_for(Duration::from_secs(60));
-    // Nobody has said yet that it has lost nothing.
+    // No peer has confirmed yet that the node lost no state.
     for request in [at_one(put("k", "late")), at_one(get("k"))] {
         assert_eq!(cluster.answer(1, request).unwrap().outcome, Outcome::Unavailable(Unavailable::Starting));
     }
@@ -94,7 +100,7 @@ fn silence_takes_no_trust_away_and_who_starts_alone_counts_for_nothing() {
     assert_eq!(cluster.put(1, "k", "together").outcome, Outcome::Stored);
 }
 
-/// A majority of clocks was wrong together, so its writes were acknowledged. All are right again.
+/// A majority of clocks was wrong by the same amount, so its writes were acknowledged. The clocks are then corrected.
 #[test]
 fn what_was_written_an_hour_ahead_can_be_replaced() {
     for (writer, reader) in [(1, 3), (2, 1), (3, 2)] {
@@ -108,13 +114,14 @@ fn what_was_written_an_hour_ahead_can_be_replaced() {
         assert_eq!(second.outcome, Outcome::Stored, "{writer}");
         assert!(second.version > far.version);
         assert_eq!(value(&cluster.get(reader, "k")), "second", "{writer}");
-        // The first one may have found out, or its node knew. It was never called done and lost.
+        // The first write may or may not know of the future version in advance. It must never be acknowledged and then
+        // lost.
         match first.outcome {
             Outcome::Stored => assert!(first.version > far.version),
             Outcome::Unknown => assert!(first.superseded.is_some_and(|ahead| ahead.by_micros > 3_500_000_000)),
             other => panic!("{other:?}"),
         }
-        // Another key is written in one round trip, in order.
+        // Writes to another key still take one round trip and are ordered normally.
         assert_eq!(cluster.put(writer, "other", "a").outcome, Outcome::Stored);
         assert_eq!(value(&cluster.get(reader, "other")), "a");
     }
@@ -133,28 +140,29 @@ fn a_clock_that_had_run_away_goes_back_durably_and_tells() {
     cluster.crash(1);
     cluster.restart(1);
     cluster.run_for(SECOND);
-    assert!(cluster.hosts[&1].node.clock().unwrap() < far, "it stays there");
+    assert!(cluster.hosts[&1].node.clock().unwrap() < far, "the clock reset survives a restart");
     assert_eq!(cluster.put(1, "other", "b").outcome, Outcome::Stored);
 }
 
-/// One home holds a value from an hour ahead, which the others have never seen.
+/// One replica holds a value from an hour in the future, which the others have never seen.
 #[test]
 fn a_value_from_the_future_on_one_home_passes_every_door_and_is_replaced() {
     let mut cluster = Cluster::new(3);
     let before = cluster.put(2, "k", "before").version;
     let far = version(&cluster, HOUR as u64, &before);
     repair(&mut cluster, 1, "k", far, "from the future");
-    // Two true acknowledgements are enough; the third home hides it, and that is remembered.
+    // Two valid acknowledgements suffice. On the third replica the future value shadows the write, and that is
+    // recorded.
     cluster.cut(&[1], &[3]);
     let hidden = cluster.put(2, "k", "y");
     assert!(matches!(hidden.outcome, Outcome::Stored | Outcome::Unknown));
     cluster.heal();
-    // The same answer from every pair of homes, whatever repair has carried where.
+    // Every pair of replicas gives the same answer, whatever repair has propagated so far.
     let seen = value(&cluster.get(1, "k"));
     for id in [2, 3, 1] {
         assert_eq!(value(&cluster.get(id, "k")), seen);
     }
-    assert!(cluster.hosts[&3].node.clock().unwrap() < far.hlc, "it moves no clock");
+    assert!(cluster.hosts[&3].node.clock().unwrap() < far.hlc, "a future version must not advance the clock");
     assert_eq!(cluster.put(2, "k", "z").outcome, Outcome::Stored);
     assert_eq!(value(&cluster.get(3, "k")), "z");
 }
@@ -192,6 +200,6 @@ fn a_write_at_one_home_says_that_it_is_hidden() {
     let call = cluster.ask(2, at_one(put("k", "hidden")));
     cluster.deliver();
     let answer = &cluster.answers[&call];
-    assert_eq!(answer.outcome, Outcome::Stored, "home 3 has it");
+    assert_eq!(answer.outcome, Outcome::Stored, "replica 3 has the write");
     assert!(answer.superseded.is_some());
 }

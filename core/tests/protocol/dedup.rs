@@ -1,4 +1,5 @@
-//! Chains: a write that its client has named is carried out once, whoever is asked for it, and however often.
+//! Request deduplication in chains: a write with a request ID takes effect once, however often and through whichever
+//! node it is retried.
 
 use crate::harness::{Cluster, get, put, value};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use quorate_core::types::time::Duration;
 
 const KEY: &str = "cas/k";
 
-/// A client's write: one more.
+/// Returns an increment by client `number` with the given sequence number.
 fn add(number: u64, sequence: u64) -> ClientRequest {
     let client = ClientId { incarnation: Incarnation(7), boot: Boot(1), number };
     let id = OperationId::checked(Bytes::from(client.to_string()), sequence);
@@ -38,7 +39,7 @@ fn whoever_is_asked_again_knows_what_came_of_it() {
         assert_eq!(cluster.answer(on, add(1, 1)).unwrap().outcome, Outcome::Stored);
     }
     assert_eq!(value(&cluster.get(1, KEY)), "1");
-    // All of them at once, and one more.
+    // Send the same request to all nodes concurrently, plus one from another client.
     let mut calls: Vec<u64> = (1..=3).map(|on| cluster.ask(on, add(1, 2))).collect();
     calls.push(cluster.ask(2, add(2, 2)));
     cluster.run_for(Duration::from_millis(900));
@@ -61,12 +62,12 @@ fn whoever_comes_after_the_head_knows_as_well() {
         cluster.heal();
         cluster.run_for(Duration::from_secs(3));
     }
-    // Each has been away, and was told.
+    // Every node has been down once, and has caught up on the results.
     for on in 1..=3 {
         assert_eq!(ask(&mut cluster, on, add(1, 2)), Outcome::Stored);
         assert_eq!(value(&cluster.get(on, KEY)), "4");
     }
-    // Nobody has it in memory any more.
+    // Restart all nodes, so that the results must come from disk.
     (1..=3).for_each(|id| cluster.crash(id));
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.heal();
@@ -82,12 +83,12 @@ fn what_is_forgotten_is_not_done_again() {
         assert_eq!(cluster.answer(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(ask(&mut cluster, 2, add(1, 1)), Outcome::Unknown, "too long ago");
+    assert_eq!(ask(&mut cluster, 2, add(1, 1)), Outcome::Unknown, "the result was evicted by newer requests");
     for number in 2..=CLIENTS_MAX as u64 + 1 {
         assert_eq!(cluster.answer(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(ask(&mut cluster, 2, add(1, 17)), Outcome::Unknown, "others have come since");
+    assert_eq!(ask(&mut cluster, 2, add(1, 17)), Outcome::Unknown, "the client was evicted by newer clients");
     assert_eq!(ask(&mut cluster, 3, add(2, 1)), Outcome::Stored);
     let written = RESULTS_MAX + 1 + CLIENTS_MAX;
     assert_eq!(value(&cluster.get(3, KEY)), written.to_string());

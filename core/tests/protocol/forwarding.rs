@@ -1,4 +1,5 @@
-//! A node that can name no write lets a home coordinate it, and answers its own clients.
+//! Write forwarding tests: a node that cannot assign a version forwards the write to a replica, and relays the result
+//! to its client.
 
 use crate::harness::{Cluster, get, named, put, told_of_changes, value};
 use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
@@ -10,7 +11,8 @@ use quorate_core::types::version::Version;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Node 1 has just restarted: its clock runs half a second ahead of its wall. It is no home of the keys asked for.
+/// Returns a cluster and a key that node 1 does not replicate. Node 1 has just restarted, so its HLC is half a second
+/// ahead of its wall clock.
 fn held_back() -> (Cluster, String) {
     let mut cluster = Cluster::new(5);
     cluster.put(1, "warm", "up");
@@ -21,12 +23,12 @@ fn held_back() -> (Cluster, String) {
     (cluster, k)
 }
 
-/// A write that cannot wait until the clock may be used.
+/// Sets a timeout too short to wait until the clock is usable.
 fn soon(request: ClientRequest) -> ClientRequest {
     ClientRequest { timeout: Some(Duration::from_millis(300)), ..request }
 }
 
-/// How many versions were chosen anywhere.
+/// Returns the number of versions assigned by all nodes.
 fn chosen(cluster: &Cluster) -> usize {
     let notices = cluster.hosts.values().flat_map(|host| &host.notices);
     notices.filter(|notice| matches!(notice, Notice::Coordinator(CoordinatorNotice::Chosen { .. }))).count()
@@ -40,11 +42,11 @@ fn is_write(message: &Message) -> bool {
 fn a_write_that_cannot_wait_for_the_clock_is_coordinated_by_a_home() {
     let (mut cluster, k) = held_back();
     let (home, before) = (cluster.homes(&k)[0], chosen(&cluster));
-    let stored = cluster.answer(1, soon(put(&k, "a"))).expect("no time has to pass");
+    let stored = cluster.answer(1, soon(put(&k, "a"))).expect("the write completes without waiting");
     assert_eq!((stored.outcome, stored.acks), (Outcome::Stored, 2));
     assert_eq!(stored.version.dot.actor.node.0, home);
     assert_eq!((value(&cluster.get(4, &k)), chosen(&cluster)), ("a".into(), before + 1));
-    // Whoever can wait does: nobody else has to be relied upon.
+    // A write with a long enough timeout waits for the local clock instead of depending on another node.
     let call = cluster.ask(1, put(&k, "b"));
     cluster.run_for(SECOND);
     assert_eq!(cluster.answers[&call].version.dot.actor.node.0, 1);
@@ -63,12 +65,12 @@ fn a_write_that_is_forwarded_twice_happens_once() {
     cluster.deliver();
     let answer = cluster.answers[&call].clone();
     assert_eq!(answer.outcome, Outcome::Stored);
-    // Once more after its end, when another write has replaced it.
+    // Deliver another duplicate after the write has completed and been overwritten.
     cluster.put(home, &k, "b");
     cluster.hear(home, 1, asked[0].clone());
     cluster.deliver();
     assert_eq!((value(&cluster.get(4, &k)), chosen(&cluster)), ("b".into(), before + 2));
-    // The next boot of that home cannot know whether it was done, and does nothing.
+    // After a restart the replica cannot know whether it executed the write, so it does nothing.
     cluster.crash(home);
     cluster.restart(home);
     cluster.settle();
@@ -90,10 +92,10 @@ fn a_silent_home_leaves_the_write_unknown_and_a_retry_finds_it_there() {
     assert_eq!(
         (&unknown.outcome, unknown.version),
         (&Outcome::Unknown, Version::ABSENT),
-        "nobody has told its version"
+        "the replica's reply with the version never arrived"
     );
     cluster.heal();
-    let again = cluster.answer(1, request).expect("the home knows what it has done");
+    let again = cluster.answer(1, request).expect("the replica remembers the write");
     assert_eq!((again.outcome, chosen(&cluster)), (Outcome::Stored, before + 1));
 }
 
@@ -112,21 +114,21 @@ fn nobody_waits_for_a_home_whose_connection_is_lost() {
 fn a_home_that_says_no_is_not_the_last_to_be_asked() {
     let (mut cluster, k) = held_back();
     let homes = cluster.homes(&k);
-    // Both have restarted too: their clocks are held back as well.
+    // Restart two replicas, so that their clocks are unusable too.
     for &home in &homes[..2] {
         cluster.put(home, "warm", "up");
         cluster.crash(home);
         cluster.restart(home);
     }
     cluster.settle();
-    let stored = cluster.answer(1, soon(put(&k, "a"))).expect("no time has to pass");
+    let stored = cluster.answer(1, soon(put(&k, "a"))).expect("the write completes without waiting");
     assert_eq!((stored.outcome, stored.version.dot.actor.node.0), (Outcome::Stored, homes[2]));
-    // Where nobody can name it, the write fails for certain, and soon.
+    // If no replica can assign a version, the write fails quickly and definitely.
     cluster.put(homes[2], "warm", "up");
     cluster.crash(homes[2]);
     cluster.restart(homes[2]);
     cluster.settle();
-    let failed = cluster.answer(1, soon(put(&k, "b"))).expect("no time has to pass");
+    let failed = cluster.answer(1, soon(put(&k, "b"))).expect("the write completes without waiting");
     assert_eq!(failed.outcome, Outcome::Unavailable(Unavailable::Starting));
     cluster.run_for(SECOND);
     assert_eq!(value(&cluster.answer(4, get(&k)).unwrap()), "a");

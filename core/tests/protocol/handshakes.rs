@@ -1,4 +1,4 @@
-//! What it costs a node that its peers introduce themselves.
+//! Tests that identity introductions from peers use bounded resources.
 
 use crate::harness::{Cluster, value};
 use quorate_core::types::time::Duration;
@@ -13,7 +13,7 @@ fn introductions_do_not_pile_up_behind_a_disk_that_stands_still() {
     cluster.restart(2);
     let introduction = cluster.take_waiting(2, 1).remove(0);
     (0..2_000).for_each(|_| cluster.hear(1, 2, introduction.clone()));
-    // One that is news still finds room.
+    // An introduction with new information is still accepted.
     cluster.restart(3);
     cluster.deliver_between(3, 1);
     cluster.drop_waiting();

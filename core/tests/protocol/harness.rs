@@ -1,7 +1,7 @@
-//! A cluster small enough to tell stories with: messages wait until they are delivered, storage ends when it is told to.
+//! An in-memory cluster for scripted protocol tests. The test controls message delivery, storage completion and time.
 //!
-//! Not a simulator: no chance, no disk, no time but what a story lets pass. What is asked of storage becomes durable at
-//! once unless the story holds it back; a crash forgets whatever was held back.
+//! This is not the simulator: it has no randomness and no disk model, and time advances only on request. Storage
+//! operations become durable immediately unless the test stalls them. A crash discards stalled operations.
 
 use bytes::Bytes;
 use quorate_core::cluster::{Change, ClusterState, PartitionConfig};
@@ -21,17 +21,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(crate) struct Host {
     pub(crate) node: Node,
-    /// What it keeps on its disk.
+    /// The node's durable state.
     pub(crate) disk: MapTree,
     held_back: VecDeque<(StoreToken, StoreOp)>,
     pub(crate) notices: Vec<Notice>,
     pub(crate) holds_back: bool,
-    /// What it holds back becomes durable with the next step of time.
+    /// Stalled storage operations complete on the next tick.
     pub(crate) is_slow: bool,
-    /// Its disk is full whenever a note of what a home has missed is to be deleted.
+    /// Hint deletions fail with a full-disk error.
     pub(crate) keeps_notes: bool,
     pub(crate) wall_ahead: i64,
-    /// What it would have heard while it stands still.
+    /// The inputs queued while the process is paused, or `None` if it is running.
     unheard: Option<Vec<Input>>,
     up: bool,
     starts: u64,
@@ -64,13 +64,13 @@ pub(crate) struct Cluster {
     waiting: VecDeque<(u32, u32, Message)>,
     cut: BTreeSet<(u32, u32)>,
     lost: BTreeSet<(u32, u32)>,
-    /// What is kept of this key for a home never gets there.
+    /// Replay messages for this key are dropped.
     pub(crate) cannot_be_brought: Option<Key>,
-    /// Messages of this name are lost.
+    /// Messages of the kind with this name are dropped.
     pub(crate) lost_kind: Option<&'static str>,
-    /// What was delivered.
+    /// The kinds of all delivered messages.
     pub(crate) heard: Vec<Kind>,
-    /// The same, from whom to whom.
+    /// The kind, sender and receiver of all delivered messages.
     pub(crate) ways: Vec<(Kind, u32, u32)>,
     pub(crate) answers: BTreeMap<u64, ClientResponse>,
     calls: u64,
@@ -78,14 +78,16 @@ pub(crate) struct Cluster {
 
 const START_OF_WALLS: u64 = 1_700_000_000_000_000;
 
-/// For nodes that the story tells of changes.
+/// Returns a configuration without Raft elections or failure detection, for tests that commit changes themselves.
 pub(crate) fn told_of_changes() -> Config {
     Config { election_timeout: Duration::ZERO, probe_interval: Duration::ZERO, ..Config::default() }
 }
 
 impl Cluster {
-    /// `n` nodes, three copies; keys `reg/…` are registers, `sib/…` keep siblings, `cas/…` are kept by chains, all others are lww; R = W = 2. For the homes
-    /// of `any/…` and `anysib/…` others may stand in.
+    /// Creates a cluster of `n` nodes with N = 3 and R = W = 2.
+    ///
+    /// Keys under `reg/` are registers, `sib/` keeps siblings, `cas/` uses chains, and all others are `lww`. `any/` and
+    /// `anysib/` use sloppy quorums.
     pub(crate) fn new(n: u32) -> Self {
         Self::with(n, told_of_changes())
     }
@@ -99,7 +101,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster that decides on its changes itself; in all others the story does.
+    /// Creates a cluster that commits configuration changes through Raft. With `new`, the test commits them.
     pub(crate) fn deciding(n: u32) -> Self {
         Self::with(n, Config::default())
     }
@@ -126,7 +128,7 @@ impl Cluster {
         Self::founded_by(Founding::checked(ClusterId(7), members, 16, copies, keyspaces).unwrap(), config)
     }
 
-    /// Three nodes that decide themselves, and 256 partitions of chains.
+    /// Creates a three-node Raft cluster with 256 chain partitions.
     pub(crate) fn finely_divided() -> Self {
         let members = (1..=3).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let chains = Keyspace::new(Bytes::new(), Mode::Chain, [3, 2, 2]);
@@ -136,8 +138,10 @@ impl Cluster {
         cluster
     }
 
-    /// Nine nodes in the regions a, b and c, in turn. Most keys have three copies in a, three in b and two in c; `sib/…` keep
-    /// siblings; those that begin with `two/` have none in c; for the homes of `any/…` others may stand in.
+    /// Creates nine nodes, assigned round-robin to the regions a, b and c.
+    ///
+    /// Most keys have three replicas in a, three in b and two in c. `sib/` keeps siblings, `two/` has no replicas in c,
+    /// and `any/` uses sloppy quorums.
     pub(crate) fn in_regions() -> Self {
         let region = |id: u32| ["a", "b", "c"][(id as usize - 1) % 3].to_owned();
         let member = |id| Member { region: region(id), ..Member::new(NodeId(id), "z", format!("r{id}")) };
@@ -202,9 +206,9 @@ impl Cluster {
             match effect {
                 Effect::Send { to, message } => self.waiting.push_back((id, to.0, message)),
                 Effect::Reply { call, response } => {
-                    assert!(self.answers.insert(call.sequence, response).is_none(), "a call is answered once");
+                    assert!(self.answers.insert(call.sequence, response).is_none(), "a call completes only once");
                 }
-                // As real disks do: it shows what is durable now, whatever is on its way there.
+                // As on a real disk, a scan sees what is durable now, regardless of pending writes.
                 Effect::Store { token, op: op @ StoreOp::Scan { .. } } => scans.push((token, op)),
                 Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().held_back.push_back((token, op)),
                 Effect::Notice(notice) => self.hosts.get_mut(&id).unwrap().notices.push(notice),
@@ -220,30 +224,30 @@ impl Cluster {
         }
     }
 
-    /// A process that is stopped: time passes, and it notices nothing.
+    /// Pauses a process: time passes, but it handles no input.
     pub(crate) fn stand_still(&mut self, id: u32) {
         self.hosts.get_mut(&id).unwrap().unheard = Some(Vec::new());
     }
 
-    /// The inputs that wait for a stopped process.
+    /// Returns the inputs queued for a paused process.
     pub(crate) fn unheard(&self, id: u32) -> &[Input] {
-        self.hosts[&id].unheard.as_deref().expect("it stands still")
+        self.hosts[&id].unheard.as_deref().expect("the process is paused")
     }
 
-    /// It looks at its clock first, and then hears all that was said.
+    /// Resumes a paused process. It handles a tick first, and then the queued inputs.
     pub(crate) fn proceed(&mut self, id: u32) {
-        let unheard = self.hosts.get_mut(&id).unwrap().unheard.take().expect("it stands still");
+        let unheard = self.hosts.get_mut(&id).unwrap().unheard.take().expect("the process is paused");
         self.handle(id, Input::Tick);
         unheard.into_iter().for_each(|input| self.handle(id, input));
     }
 
-    /// What the wall of `id` shows.
+    /// Returns the wall-clock time of node `id`.
     pub(crate) fn wall(&self, id: u32) -> WallTime {
         let ahead = self.hosts[&id].wall_ahead;
         WallTime::from_micros(START_OF_WALLS.wrapping_add_signed(ahead) + self.now.as_micros())
     }
 
-    /// These walls are so far ahead from now on, in microseconds, and everybody has had the time to notice.
+    /// Sets the wall-clock offset of these nodes in microseconds, and runs until all nodes have noticed.
     pub(crate) fn set_walls(&mut self, ids: &[u32], ahead: i64) {
         for id in ids {
             self.hosts.get_mut(id).unwrap().wall_ahead = ahead;
@@ -251,7 +255,7 @@ impl Cluster {
         self.run_for(Duration::from_secs(10));
     }
 
-    /// Everything that `id` asked of its storage becomes durable, in order.
+    /// Completes all pending storage operations of node `id`, in order.
     pub(crate) fn release_storage(&mut self, id: u32) {
         while let Some((token, op)) = self.hosts.get_mut(&id).unwrap().held_back.pop_front() {
             let deletes_note = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
@@ -265,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers messages until none is left, without letting time pass.
+    /// Delivers messages until none is left, without advancing time.
     pub(crate) fn deliver(&mut self) {
         let heard = self.heard.len();
         while let Some((from, to, message)) = self.waiting.pop_front() {
@@ -275,13 +279,13 @@ impl Cluster {
             if !self.cut.contains(&(from, to)) && !is_lost && self.hosts.contains_key(&to) {
                 self.heard.push(message.body.kind());
                 self.ways.push((message.body.kind(), from, to));
-                assert!(self.heard.len() < heard + 100_000, "words beget words without end");
+                assert!(self.heard.len() < heard + 100_000, "endless message loop");
                 self.handle(to, Input::Message { from: NodeId(from), message });
             }
         }
     }
 
-    /// Delivers only what goes from one node to another.
+    /// Delivers only the messages from one node to another.
     pub(crate) fn deliver_between(&mut self, from: u32, to: u32) {
         let waiting = std::mem::take(&mut self.waiting);
         let (chosen, rest): (VecDeque<_>, VecDeque<_>) = waiting.into_iter().partition(|m| (m.0, m.1) == (from, to));
@@ -291,7 +295,7 @@ impl Cluster {
         }
     }
 
-    /// Takes what waits between two nodes off the network.
+    /// Removes and returns the messages in flight from one node to another.
     pub(crate) fn take_waiting(&mut self, from: u32, to: u32) -> Vec<Message> {
         let waiting = std::mem::take(&mut self.waiting);
         let (taken, rest): (VecDeque<_>, VecDeque<_>) = waiting.into_iter().partition(|m| (m.0, m.1) == (from, to));
@@ -299,44 +303,44 @@ impl Cluster {
         taken.into_iter().map(|(.., message)| message).collect()
     }
 
-    /// The transport of `id` tells that it has lost a peer.
+    /// Notifies node `id` that its connection to `peer` is lost.
     pub(crate) fn lose(&mut self, id: u32, peer: u32) {
         self.lost.insert((id, peer));
         self.handle(id, Input::PeerLost { peer: NodeId(peer) });
     }
 
-    /// Somebody wants to know whether `id` holds what others hold.
+    /// Requests an immediate anti-entropy comparison on node `id`.
     pub(crate) fn compare(&mut self, id: u32) {
         self.handle(id, Input::Compare);
     }
 
-    /// A message arrives, whenever it was sent.
+    /// Delivers the given message, whenever it was sent.
     pub(crate) fn hear(&mut self, id: u32, from: u32, message: Message) {
         self.handle(id, Input::Message { from: NodeId(from), message });
     }
 
-    /// `from` says something to `to` that it has not thought of itself.
+    /// Injects a message from `from` to `to`, and delivers all resulting messages.
     pub(crate) fn say(&mut self, from: u32, to: u32, body: Body) {
         let sender = self.hosts[&from].node.sender().unwrap();
         self.hear(to, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
         self.deliver();
     }
 
-    /// `from` tells `id` of a partition.
+    /// Sends node `id` a partition configuration from node `from`.
     pub(crate) fn tell(&mut self, id: u32, from: u32, config: PartitionConfig) {
         let sender = self.hosts[&from].node.sender().unwrap();
         let body = Body::Configuration(ConfigurationMessage::Newer { config });
         self.hear(id, from, Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body });
     }
 
-    /// A machine that the founding record does not name.
+    /// Adds a node that is not in the bootstrap configuration.
     pub(crate) fn add(&mut self, id: u32, seed: u64) {
         let node = Node::blank(NodeId(id), self.founding.clone(), self.config.clone(), seed);
         self.hosts.insert(id, Host::new(node));
         self.handle(id, Input::Tick);
     }
 
-    /// Who sends a message of this kind to whom, of those that wait.
+    /// Returns the sender and receiver of each in-flight message of this kind.
     pub(crate) fn on_the_way(&self, kind: Kind) -> Vec<(u32, u32)> {
         let waiting = self.waiting.iter().filter(|(.., message)| message.body.kind() == kind);
         waiting.map(|(from, to, _)| (*from, *to)).collect()
@@ -346,7 +350,7 @@ impl Cluster {
         self.waiting.clear();
     }
 
-    /// Ticks and delivers until nothing moves.
+    /// Ticks and delivers until the cluster is quiescent.
     pub(crate) fn settle(&mut self) {
         for _ in 0..20 {
             for id in self.ids() {
@@ -357,7 +361,7 @@ impl Cluster {
         self.tell_walls();
     }
 
-    /// Every transport tells what the walls of the peers show that it reaches.
+    /// Reports the wall clock of each reachable peer to every node, as the transport would.
     fn tell_walls(&mut self) {
         let ids = self.ids();
         for (id, peer) in ids.iter().flat_map(|&id| ids.iter().map(move |&peer| (id, peer))) {
@@ -398,7 +402,7 @@ impl Cluster {
         }
     }
 
-    /// Nothing that is said to it arrives.
+    /// Drops all messages to node `id`, but not those from it.
     pub(crate) fn deafen(&mut self, id: u32) {
         let others = self.ids().into_iter().filter(|other| *other != id);
         self.cut.extend(others.map(|other| (other, id)));
@@ -425,27 +429,27 @@ impl Cluster {
     pub(crate) fn restart_with(&mut self, id: u32, config: Config) {
         let host = self.hosts.get_mut(&id).unwrap();
         let (facts, position) = (store::facts(&host.disk).unwrap(), LogPosition(host.disk.applied().0));
-        // No two processes draw the same.
+        // Give every process a different seed.
         host.starts += 1;
         host.node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);
         host.up = true;
-        // A new boot's clock starts anew in no story: all share one.
+        // All processes share one monotonic clock, which a restart does not reset.
         self.begin(id);
     }
 
-    /// A process begins, and its transport meets its peers.
+    /// Starts a process and exchanges wall-clock readings with its peers.
     fn begin(&mut self, id: u32) {
         self.handle(id, Input::Tick);
         self.tell_walls();
     }
 
-    /// Starts whatever node the story has put there.
+    /// Starts the node that the test has installed, without recovering it from disk.
     pub(crate) fn restart_as_is(&mut self, id: u32) {
         self.hosts.get_mut(&id).unwrap().up = true;
         self.begin(id);
     }
 
-    /// The operator starts a node as new although it was founded before.
+    /// Bootstraps a node again on an empty disk, as an operator might by mistake.
     pub(crate) fn found_again(&mut self, id: u32) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.disk = MapTree::default();
@@ -454,7 +458,7 @@ impl Cluster {
         self.begin(id);
     }
 
-    /// A node comes back on an empty disk, and founds nothing.
+    /// Restarts a node on an empty disk, without bootstrapping.
     pub(crate) fn come_back_blank(&mut self, id: u32, seed: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.disk = MapTree::default();
@@ -463,14 +467,14 @@ impl Cluster {
         self.begin(id);
     }
 
-    /// These nodes are told a committed change.
+    /// Delivers a committed change to the given nodes.
     pub(crate) fn commit(&mut self, ids: &[u32], epoch: u64, change: &Change) {
         for &id in ids {
             self.handle(id, Input::Committed { epoch: Epoch(epoch), change: change.clone() });
         }
     }
 
-    /// Somebody asks a node for a change.
+    /// Proposes a configuration change on node `on`.
     pub(crate) fn propose(&mut self, on: u32, change: &Change) {
         self.handle(on, Input::Propose { change: change.clone() });
         self.deliver();
@@ -483,7 +487,7 @@ impl Cluster {
         self.calls
     }
 
-    /// Asks, delivers, and returns the answer if there is one without time passing.
+    /// Submits a request and delivers messages. Returns the response if it arrives without time advancing.
     pub(crate) fn answer(&mut self, on: u32, request: ClientRequest) -> Option<ClientResponse> {
         let call = self.ask(on, request);
         self.deliver();
@@ -491,11 +495,11 @@ impl Cluster {
     }
 
     pub(crate) fn put(&mut self, on: u32, k: &str, value: &str) -> ClientResponse {
-        self.answer(on, put(k, value)).expect("a put that needs no time")
+        self.answer(on, put(k, value)).expect("the put completes without time advancing")
     }
 
     pub(crate) fn get(&mut self, on: u32, k: &str) -> ClientResponse {
-        self.answer(on, get(k)).expect("a get that needs no time")
+        self.answer(on, get(k)).expect("the get completes without time advancing")
     }
 
     pub(crate) fn homes(&self, k: &str) -> Vec<u32> {
@@ -536,14 +540,14 @@ pub(crate) fn put(k: &str, value: &str) -> ClientRequest {
     }
 }
 
-/// A put of a value that ends.
+/// Sets the TTL of a put.
 pub(crate) fn lasting(mut request: ClientRequest, lifetime: Lifetime) -> ClientRequest {
-    let Command::Put { lasts, .. } = &mut request.command else { panic!("only values end") };
+    let Command::Put { lasts, .. } = &mut request.command else { panic!("only a put has a TTL") };
     *lasts = lifetime;
     request
 }
 
-/// Says anew when a value ends.
+/// Returns a request that changes the TTL of a key.
 pub(crate) fn expire(k: &str, after: Option<Duration>) -> ClientRequest {
     ClientRequest { command: Command::Expire { after }, ..get(k) }
 }
@@ -552,7 +556,7 @@ pub(crate) fn delete(k: &str) -> ClientRequest {
     ClientRequest { command: Command::Delete { context: None, presented: None }, ..get(k) }
 }
 
-/// The same request as a retry that presents a version.
+/// Turns a write into a retry that presents `version`.
 pub(crate) fn presenting(mut request: ClientRequest, version: Version) -> ClientRequest {
     match &mut request.command {
         Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => panic!("only writes have a version"),
@@ -561,10 +565,10 @@ pub(crate) fn presenting(mut request: ClientRequest, version: Version) -> Client
     request
 }
 
-/// The same request by a client that has seen something.
+/// Adds a causal context to a request.
 pub(crate) fn with_context(mut request: ClientRequest, seen: CausalContext) -> ClientRequest {
     match &mut request.command {
-        Command::Expire { .. } | Command::Attempt(_) => panic!("it has no context"),
+        Command::Expire { .. } | Command::Attempt(_) => panic!("this command takes no context"),
         Command::Get { context, .. } | Command::Put { context, .. } | Command::Delete { context, .. } => {
             *context = Some(seen);
         }
@@ -572,7 +576,7 @@ pub(crate) fn with_context(mut request: ClientRequest, seen: CausalContext) -> C
     request
 }
 
-/// The same request under a client's own name.
+/// Adds a client request ID to a request.
 pub(crate) fn named(request: ClientRequest, sequence: u64) -> ClientRequest {
     ClientRequest { id: OperationId::checked(Bytes::from_static(b"client"), sequence), ..request }
 }

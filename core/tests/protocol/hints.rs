@@ -1,4 +1,4 @@
-//! What a home has missed is brought to it, told as stories.
+//! Hinted handoff tests: writes that a replica missed are replayed to it.
 
 use crate::clocks::repair;
 use crate::harness::{Cluster, delete, get, key, put, told_of_changes, value};
@@ -19,7 +19,7 @@ fn told(cluster: &Cluster, id: u32, wanted: HintNotice) -> usize {
     cluster.hosts[&id].notices.iter().filter(|notice| **notice == Notice::Hints(wanted)).count()
 }
 
-/// Whether all three nodes hold the same of each key, something that was written.
+/// Returns whether each key exists and is identical on all three nodes.
 fn is_everywhere(cluster: &Cluster, keys: &[&str]) -> bool {
     keys.iter().all(|k| cluster.held(3, k).is_some() && (1..=2).all(|id| cluster.held(id, k) == cluster.held(3, k)))
 }
@@ -34,13 +34,13 @@ fn a_home_that_was_away_gets_the_newest_of_each_key_once_and_nobody_has_to_read(
     }
     cluster.answer(2, delete("gone")).unwrap();
     cluster.run_for(SECOND);
-    assert_eq!(told(&cluster, 1, HintNotice::Kept { home: NodeId(3) }), 12, "each write that was missed");
-    assert_eq!(cluster.hosts[&1].node.hints()[&NodeId(3)], 4, "of four partitions");
+    assert_eq!(told(&cluster, 1, HintNotice::Kept { home: NodeId(3) }), 12, "one hint per missed write");
+    assert_eq!(cluster.hosts[&1].node.hints()[&NodeId(3)], 4, "hints cover four partitions");
     cluster.heal();
     cluster.run_for(SECOND + SECOND + SECOND);
     assert!(is_everywhere(&cluster, &keys));
     let brought = told(&cluster, 1, HintNotice::Taken { home: NodeId(3) });
-    assert_eq!(brought, 4, "what is held by then, once");
+    assert_eq!(brought, 4, "only the current record of each key is replayed, once");
     for id in 1..=3 {
         assert!(cluster.hosts[&id].node.hints().is_empty());
     }
@@ -58,7 +58,9 @@ fn what_a_home_cannot_take_in_is_in_nobodys_way() {
         cluster.heal();
         cluster.run_for(Duration::from_secs(6));
         let others = keys.iter().filter(|&&k| k != cannot);
-        others.for_each(|k| assert_eq!(cluster.held(3, k), cluster.held(1, k), "{k} behind {cannot}"));
+        others.for_each(|k| {
+            assert_eq!(cluster.held(3, k), cluster.held(1, k), "replay of {k} must not be blocked by {cannot}")
+        });
         assert_ne!(cluster.held(3, cannot), cluster.held(1, cannot));
         cluster.cannot_be_brought = None;
         cluster.run_for(Duration::from_secs(6));
@@ -79,7 +81,7 @@ fn a_restart_forgets_no_hint() {
     assert!(is_everywhere(&cluster, &["k"]));
     assert!(cluster.hosts[&1].node.hints().is_empty());
     cluster.restart(1);
-    assert!(cluster.hosts[&1].node.hints().is_empty(), "nor is a note left that has done its work");
+    assert!(cluster.hosts[&1].node.hints().is_empty(), "a replayed hint does not reappear after a restart");
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn who_misses_more_than_there_is_room_for_gets_everything_where_copies_are_not_c
     assert!(is_everywhere(&cluster, &keys.iter().map(String::as_str).collect::<Vec<_>>()));
 }
 
-/// Writes `count` keys, all of which n3 misses but the first.
+/// Writes `count` keys while n3 is unreachable. n3 has an older value of the first key only.
 fn write_some(cluster: &mut Cluster, count: usize) -> Vec<String> {
     let keys: Vec<String> = (0..count).map(|number| format!("k{number}")).collect();
     cluster.put(1, &keys[0], "before");
@@ -127,13 +129,13 @@ fn who_has_missed_too_much_is_compared_and_gets_only_what_it_lacks() {
         let mut cluster = Cluster::with(3, Config { repair_interval: Duration::from_secs(10), ..config });
         let old: Vec<String> = (0..200).map(|number| format!("old{number}")).collect();
         old.iter().for_each(|k| assert_eq!(cluster.put(1, k, "v").outcome, Outcome::Stored));
-        // All have been found the same before.
+        // Let anti-entropy find all replicas in sync first.
         cluster.run_for(Duration::from_secs(40));
         let keys = write_some(&mut cluster, 20);
         let refused = |is_late| HintNotice::Everything { home: NodeId(3), is_late };
         assert!((1..=2).any(|id| told(&cluster, id, refused(false)) + told(&cluster, id, refused(true)) > 0));
         if restarts {
-            // It is remembered that not all was noted.
+            // The record of the hint overflow must survive a restart.
             cluster.crash(1);
             cluster.restart(1);
         }
@@ -145,7 +147,11 @@ fn who_has_missed_too_much_is_compared_and_gets_only_what_it_lacks() {
         assert!(turns < 200, "{:?}", cluster.hosts[&1].node.hints());
         assert!(is_everywhere(&cluster, &keys.iter().map(String::as_str).collect::<Vec<_>>()));
         let brought: usize = (1..=2).map(|id| told(&cluster, id, HintNotice::Taken { home: NodeId(3) })).sum();
-        assert!(brought < 3 * keys.len(), "{brought} records were brought to a home that lacked {}", keys.len());
+        assert!(
+            brought < 3 * keys.len(),
+            "{brought} records were replayed to a replica that missed only {}",
+            keys.len()
+        );
     }
 }
 
@@ -189,10 +195,10 @@ fn written_while_brought(config: Config) {
     cluster.put(1, "k", "old");
     cluster.run_for(SECOND);
     cluster.heal();
-    // The old value is on its way, and not on the disk of its home, when that one misses the next.
+    // The old value is being replayed, and is not yet durable on the replica, when that replica misses the next write.
     cluster.hosts.get_mut(&3).unwrap().holds_back = true;
     cluster.run_for(SECOND + SECOND);
-    let Some(Record::Stamped(old)) = cluster.held(1, "k").cloned() else { panic!("one write") };
+    let Some(Record::Stamped(old)) = cluster.held(1, "k").cloned() else { panic!("expected a last-write-wins record") };
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     let record = Record::stamped(version, Content::Value("new".into()));
     repair(&mut cluster, 1, "k", version, "new");
@@ -208,7 +214,7 @@ fn a_note_on_its_way_to_the_disk_is_not_forgotten() {
     let mut cluster = Cluster::new(3);
     cluster.cut(&[3], &[1, 2]);
     assert_eq!(cluster.put(1, "k", "v").outcome, Outcome::Stored);
-    // The disk is slow: its home is there again before the note is durable.
+    // Stall the disk, so that the replica is back before the hint is durable.
     cluster.hosts.get_mut(&1).unwrap().holds_back = true;
     cluster.run_for(SECOND);
     cluster.heal();
@@ -222,16 +228,18 @@ fn a_note_on_its_way_to_the_disk_is_not_forgotten() {
 #[test]
 fn what_storage_did_for_a_handoff_that_was_given_up_says_nothing_to_the_next() {
     let mut cluster = Cluster::new(3);
-    // Both lie in one partition.
+    // Both keys are in the same partition.
     let (noted, late) = ("{k}1", "{k}2");
     cluster.put(1, late, "old");
     cluster.cut(&[3], &[1, 2]);
     cluster.put(1, noted, "v");
     cluster.run_for(SECOND);
-    let Some(Record::Stamped(old)) = cluster.held(1, late).cloned() else { panic!("one write") };
+    let Some(Record::Stamped(old)) = cluster.held(1, late).cloned() else {
+        panic!("expected a last-write-wins record")
+    };
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     repair(&mut cluster, 1, late, version, "new");
-    // The disk stands still for longer than a handoff waits, and one more note is made meanwhile.
+    // Stall the disk beyond the handoff timeout, and store another hint meanwhile.
     cluster.hosts.get_mut(&1).unwrap().holds_back = true;
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
@@ -271,7 +279,8 @@ fn who_is_not_let_in_brings_nothing_and_two_are_let_in_at_a_time() {
     assert_eq!(let_in, [true, true, false, false]);
 }
 
-/// Everybody but the homes of a key is told that these are away, and they are cut off.
+/// Partitions the key's replicas from all other nodes, and tells those nodes that the replicas are unreachable. Returns
+/// both groups.
 fn cut_off(cluster: &mut Cluster, k: &str) -> (Vec<u32>, Vec<u32>) {
     let homes = cluster.homes(k);
     let others: Vec<u32> = cluster.ids().into_iter().filter(|id| !homes.contains(id)).collect();
@@ -287,13 +296,13 @@ fn others_stand_in_for_homes_that_are_away_and_bring_them_what_they_kept() {
     for k in ["any/k", "anysib/k"] {
         let mut cluster = Cluster::new(6);
         let (homes, others) = cut_off(&mut cluster, k);
-        // A client that talks to somebody who never minted anything has to wait for a lease of names.
+        // A node that has never assigned a dot must first wait for a durable reservation of sequence numbers.
         let call = cluster.ask(others[0], put(k, "v"));
         cluster.run_for(SECOND);
         let written = cluster.answers[&call].clone();
         assert_eq!((written.outcome, written.acks, written.hints), (Outcome::Stored, 0, 2), "{k}");
         let read = cluster.get(others[1], k);
-        assert_eq!((value(&read), read.hints), ("v".to_owned(), 2), "others who stand in know of it");
+        assert_eq!((value(&read), read.hints), ("v".to_owned(), 2), "a read from the fallback replicas sees the write");
         let strict = ClientRequest { consistency: Consistency::Homes(2), ..get(k) };
         let strict = cluster.answer(others[1], strict).unwrap().outcome;
         assert!(matches!(strict, Outcome::Unavailable(Unavailable::Silent { .. })), "{strict:?}");
@@ -302,12 +311,12 @@ fn others_stand_in_for_homes_that_are_away_and_bring_them_what_they_kept() {
         cluster.heal();
         cluster.run_for(SECOND + SECOND + SECOND + SECOND);
         for &home in &homes {
-            assert!(cluster.held(home, k).is_some(), "n{home} was brought it");
+            assert!(cluster.held(home, k).is_some(), "the write was replayed to n{home}");
         }
         let keepers = others.iter().filter(|&&id| !cluster.hosts[&id].node.hints().is_empty());
         assert_eq!(keepers.count(), 0);
         let left = others.iter().map(|id| cluster.hosts[id].disk.count(RowKind::Hint)).sum::<usize>();
-        assert_eq!(left, 0, "nor is anything left of it");
+        assert_eq!(left, 0, "the fallback replicas deleted their copies");
         assert_eq!(value(&cluster.get(homes[0], k)), "v");
     }
 }
@@ -321,7 +330,7 @@ fn others_stand_in_at_once_for_homes_that_are_lost_while_they_are_asked() {
     let call = cluster.ask(homes[0], put(k, "v"));
     cluster.lose(homes[0], homes[1]);
     cluster.deliver();
-    assert!(!cluster.answers.contains_key(&call), "two homes may still answer");
+    assert!(!cluster.answers.contains_key(&call), "two replicas may still answer");
     cluster.lose(homes[0], homes[2]);
     cluster.deliver();
     assert_eq!((&cluster.answers[&call].outcome, cluster.answers[&call].hints), (&Outcome::Stored, 1));
@@ -341,10 +350,10 @@ fn who_leaves_goes_once_it_has_brought_what_it_kept_for_others() {
     cluster.propose(leaves, &Change::Leave { node: NodeId(leaves), is_lost: false });
     cluster.run_for(Duration::from_secs(20));
     let known = cluster.hosts[&homes[0]].node.cluster().unwrap();
-    assert!(known.has_handed_over(NodeId(leaves)), "nothing but that note is left with it");
+    assert!(known.has_handed_over(NodeId(leaves)), "only the hint remains on the leaving node");
     cluster.cannot_be_brought = None;
     cluster.run_for(Duration::from_secs(10));
-    assert!(!cluster.hosts[&homes[0]].node.cluster().unwrap().names(NodeId(leaves)), "it has gone");
+    assert!(!cluster.hosts[&homes[0]].node.cluster().unwrap().names(NodeId(leaves)), "the node has left the cluster");
     assert!(homes.iter().all(|&home| cluster.held(home, k).is_some()));
 }
 
@@ -359,7 +368,11 @@ fn who_leaves_stands_in_for_nobody_even_where_others_have_not_heard_of_it() {
     for on in others {
         let call = cluster.ask(on, put(k, "v"));
         cluster.run_for(SECOND);
-        assert_eq!((&cluster.answers[&call].outcome, cluster.answers[&call].hints), (&Outcome::Stored, 2), "by n{on}");
+        assert_eq!(
+            (&cluster.answers[&call].outcome, cluster.answers[&call].hints),
+            (&Outcome::Stored, 2),
+            "write coordinated by n{on}"
+        );
         assert!(cluster.hosts[&leaves].node.hints().is_empty());
     }
 }
@@ -374,7 +387,7 @@ fn puts_that_others_minted_do_not_bury_each_other() {
         cluster.run_for(SECOND);
         assert_eq!(cluster.answers[&call].outcome, Outcome::Stored);
         cluster.heal();
-        // What it minted first is with the homes, and here no more, when it mints the second.
+        // Let the first write be handed off and deleted from the fallback before it assigns the second dot.
         cluster.run_for(SECOND + SECOND + SECOND + SECOND);
     }
     let home = cluster.homes(k)[0];
@@ -386,7 +399,7 @@ fn where_quorums_are_strict_nobody_stands_in() {
     let mut cluster = Cluster::new(6);
     for k in ["plain", "reg/x"] {
         let (_, others) = cut_off(&mut cluster, k);
-        // One request is sent all the same, to see whether they are back.
+        // The first request is still sent, to probe whether the replicas are back.
         let _probe = cluster.ask(others[0], put(k, "v"));
         let refused = cluster.put(others[0], k, "v").outcome;
         assert!(matches!(refused, Outcome::Unavailable(Unavailable::Silent { .. })), "{refused:?}");
@@ -407,10 +420,13 @@ fn what_is_signed_for_late_is_not_what_is_brought_now() {
     cluster.heal();
     for _ in 0..50 {
         cluster.run_for(Duration::from_millis(100));
-        // What the node may have brought to anybody before it was restarted.
+        // Acks for records that the node might have replayed before its restart.
         (0..100).for_each(|number| cluster.say(3, 1, Body::Hint(HintMessage::Taken { number })));
         cluster.deliver();
     }
-    assert!(cluster.hosts[&1].node.hints().contains_key(&NodeId(3)), "it has not got it");
+    assert!(
+        cluster.hosts[&1].node.hints().contains_key(&NodeId(3)),
+        "the hint must be kept, because the replica lacks the write"
+    );
     assert_eq!(cluster.held(3, "k"), None);
 }

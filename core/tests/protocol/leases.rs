@@ -1,4 +1,4 @@
-//! Read leases when nodes have different `lease` and `election_timeout` settings.
+//! Tests of read leases when nodes have different `lease` and `election_timeout` settings.
 
 use crate::harness::{Cluster, get, put, value};
 use quorate_core::Input;
@@ -18,7 +18,7 @@ fn settings(lease_millis: u64, election_millis: u64) -> Config {
     Config { lease: millis(lease_millis), election_timeout: millis(election_millis), ..Config::default() }
 }
 
-/// Three nodes with equal settings that hold `KEY`; returns the leader first.
+/// Starts three nodes with equal settings and writes `KEY`. Returns the cluster and the node IDs, leader first.
 fn started(config: Config) -> (Cluster, [u32; 3]) {
     let mut cluster = Cluster::with(3, config);
     cluster.run_for(millis(10_000));
@@ -85,7 +85,7 @@ fn leader_with_a_shorter_lease_or_none_gives_no_stale_read() {
 fn voters_with_a_shorter_election_timeout_give_no_stale_read() {
     let (mut cluster, [leader, second, third]) = started(settings(250, 3_000));
     reads_under_lease(&mut cluster, leader);
-    // The leader still counts on their last heartbeat replies.
+    // The leader still relies on their last heartbeat replies.
     [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, settings(250, 300)));
     cluster.cut(&[leader], &[second, third]);
     // Reads keep asking for a lease while the others elect a leader and evict this one.

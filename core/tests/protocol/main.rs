@@ -1,4 +1,4 @@
-//! What the protocols promise, told as stories on a cluster of which every step is visible.
+//! Protocol tests: scripted scenarios on an in-memory cluster in which the test controls every step.
 
 mod anti_entropy;
 mod chain;

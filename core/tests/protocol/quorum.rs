@@ -1,4 +1,4 @@
-//! What the protocols promise, told as stories on a cluster of which every step is visible.
+//! Tests of quorum reads and writes, node identity and backpressure.
 
 use crate::harness::{Cluster, delete, get, key, named, presenting, put, told_of_changes, value, with_context};
 use quorate_core::io::effect::{BlankReason, CoordinatorNotice, Notice, Outcome, RequestRefusal, Unavailable};
@@ -21,7 +21,7 @@ fn what_one_coordinator_stored_another_reads() {
         let written = cluster.put(2, k, "b");
         let read = cluster.get(5, k);
         assert_eq!(value(&read), "b");
-        assert_eq!(read.version, written.version, "an answer carries the version it saw");
+        assert_eq!(read.version, written.version, "a read returns the version it saw");
     }
 }
 
@@ -41,7 +41,7 @@ fn a_deleted_key_is_missing_and_its_miss_names_the_tombstone() {
 fn an_old_write_that_arrives_late_does_not_come_back_over_a_tombstone() {
     let mut cluster = Cluster::new(3);
     let late = cluster.ask(1, put("k", "old"));
-    // Only the coordinator's own copy has it; the messages to the others wait.
+    // Only the coordinator's own replica has the write; the messages to the others are delayed.
     cluster.cut(&[1], &[2, 3]);
     cluster.deliver();
     cluster.heal();
@@ -55,14 +55,14 @@ fn an_old_write_that_arrives_late_does_not_come_back_over_a_tombstone() {
 fn nothing_is_acknowledged_before_it_is_durable_on_enough_homes() {
     for k in ["plain", "reg/x"] {
         let mut cluster = Cluster::new(3);
-        // One write before, so that no lease is waited for.
+        // Write once first, so that the next write does not wait for a timestamp reservation.
         cluster.put(1, k, "before");
         for id in [1, 2, 3] {
             cluster.hosts.get_mut(&id).unwrap().holds_back = true;
         }
         let call = cluster.ask(1, put(k, "a"));
         cluster.deliver();
-        // A register write first reads: reads end at once where disks are asked in order.
+        // A register write starts with a read phase, so let those reads complete.
         for id in [1, 2, 3] {
             if k.starts_with("reg/") {
                 cluster.release_storage(id);
@@ -72,7 +72,7 @@ fn nothing_is_acknowledged_before_it_is_durable_on_enough_homes() {
         assert!(!cluster.answers.contains_key(&call));
         cluster.release_storage(2);
         cluster.deliver();
-        assert!(!cluster.answers.contains_key(&call), "one durable copy is not two");
+        assert!(!cluster.answers.contains_key(&call), "one durable replica is not a quorum");
         cluster.release_storage(3);
         cluster.deliver();
         assert_eq!(cluster.answers[&call].outcome, Outcome::Stored);
@@ -93,7 +93,7 @@ fn a_write_that_may_have_happened_is_unknown_and_names_its_version() {
         cluster.put(1, k, "before");
         let call = cluster.ask(1, put(k, "a"));
         if k.starts_with("reg/") {
-            // The query is answered; then the network goes.
+            // Complete the query phase before the network is partitioned.
             cluster.deliver_between(1, 2);
             cluster.deliver_between(2, 1);
         }
@@ -104,7 +104,7 @@ fn a_write_that_may_have_happened_is_unknown_and_names_its_version() {
         assert_eq!(unknown.outcome, Outcome::Unknown);
         assert_ne!(unknown.version, Version::ABSENT);
         cluster.heal();
-        // Presenting the version elsewhere repeats the same write: one effect, one version.
+        // Presenting the version to another node repeats the same write, with one effect and one version.
         let again = cluster.answer(3, presenting(put(k, "a"), unknown.version)).unwrap();
         assert_eq!((again.outcome, again.version), (Outcome::Stored, unknown.version));
         assert_eq!(cluster.get(2, k).version, unknown.version);
@@ -130,14 +130,14 @@ fn a_read_that_saw_a_new_value_makes_every_later_read_see_it() {
     for k in ["plain", "reg/x"] {
         let mut cluster = Cluster::new(3);
         cluster.put(1, k, "old");
-        // A write reaches its coordinator alone.
+        // The write reaches only its coordinator.
         let call = cluster.ask(1, put(k, "new"));
         cluster.deliver_between(1, 2);
         cluster.deliver_between(2, 1);
         cluster.drop_waiting();
         cluster.crash(2);
         assert!(!cluster.answers.contains_key(&call) || k == "plain");
-        // A read through 1 and 3 finds it, and must leave it on a majority.
+        // A read through nodes 1 and 3 finds it, and must write it back to a majority.
         let seen = cluster.ask(3, get(k));
         cluster.run_for(SECOND);
         let seen = value(&cluster.answers[&seen]);
@@ -173,7 +173,7 @@ fn a_value_that_is_late_is_asked_for_once_more_and_not_everywhere() {
     cluster.put(1, "plain", "v");
     let homes = cluster.homes("plain");
     let outside = cluster.ids().into_iter().find(|id| !homes.contains(id)).unwrap();
-    // Whoever reads knows by then how long that takes.
+    // Let the coordinator learn the typical read latency.
     for _ in 0..100 {
         cluster.get(outside, "plain");
     }
@@ -183,20 +183,20 @@ fn a_value_that_is_late_is_asked_for_once_more_and_not_everywhere() {
     cluster.run_for(Duration::from_millis(240));
     assert_eq!(value(&cluster.answers[&call]), "v");
     let questions = cluster.ways.iter().filter(|(kind, from, _)| kind.name() == "Query" && *from == outside);
-    assert_eq!(questions.count(), 3, "two that ask what was seen, and one more for the value");
+    assert_eq!(questions.count(), 3, "expected two summary queries and one hedged query for the value");
 }
 
 #[test]
 fn a_register_write_goes_above_a_tag_from_a_fast_clock() {
     let mut cluster = Cluster::new(3);
-    // Two of three agree, so both are believed.
+    // Two of the three clocks agree, so both are trusted.
     cluster.set_walls(&[1, 3], 3_600_000_000);
     let fast = cluster.put(1, "reg/x", "from the future");
     assert_eq!(fast.outcome, Outcome::Stored);
     let slow = cluster.put(2, "reg/x", "from today");
     assert!(slow.version > fast.version);
     assert_eq!(value(&cluster.get(3, "reg/x")), "from today");
-    // And the fast clock drags nobody along.
+    // The fast clock does not advance the other node's HLC.
     assert!(cluster.hosts[&2].node.clock() < Some(fast.version.hlc));
 }
 
@@ -207,7 +207,7 @@ fn a_retry_with_its_id_finds_what_the_first_attempt_chose() {
     cluster.put(2, "reg/x", "b");
     let again = cluster.answer(1, named(put("reg/x", "a"), 1)).unwrap();
     assert_eq!((again.outcome, again.version), (Outcome::Stored, first.version));
-    assert_eq!(value(&cluster.get(3, "reg/x")), "b", "the retry did not write again");
+    assert_eq!(value(&cluster.get(3, "reg/x")), "b", "the retry must not write again");
     let reused = cluster.answer(1, named(put("reg/x", "c"), 1)).unwrap();
     assert_eq!(reused.outcome, Outcome::Refused(RequestRefusal::IdReused));
 }
@@ -246,7 +246,7 @@ fn a_restarted_node_does_not_write_ahead_of_its_wall() {
     cluster.crash(1);
     cluster.restart(1);
     cluster.settle();
-    // Its lease reaches beyond the wall. Were a stamp taken from there, what node 2 writes later would lose.
+    // The recovered clock bound is ahead of the wall clock. A timestamp taken from it would beat node 2's later write.
     cluster.cut(&[1], &[2]);
     let call = cluster.ask(1, put("k", "after the restart"));
     while !cluster.answers.contains_key(&call) {
@@ -262,7 +262,7 @@ fn a_restarted_node_does_not_write_ahead_of_its_wall() {
 #[test]
 fn a_write_is_stamped_above_every_clock_its_coordinator_has_heard() {
     let mut cluster = Cluster::new(3);
-    // As far ahead as is accepted, and further than any lease that node 2 holds.
+    // Just within the allowed drift, and beyond any timestamp reservation of node 2.
     cluster.hosts.get_mut(&1).unwrap().wall_ahead = 499_000;
     for round in 0..3 {
         let fast = cluster.put(1, "k", &format!("fast {round}"));
@@ -280,7 +280,7 @@ fn answered_reads_that_linger_do_not_count_as_open() {
     cluster.put(1, "k", "v");
     cluster.cut(&[1, 2], &[3]);
     for _ in 0..100 {
-        assert_eq!(value(&cluster.get(1, "k")), "v", "two homes of three are enough");
+        assert_eq!(value(&cluster.get(1, "k")), "v", "two of three replicas are a quorum");
     }
     assert_eq!(cluster.hosts[&1].node.in_flight(), 0);
     cluster.hosts[&1].node.check_invariants();
@@ -324,7 +324,8 @@ fn a_node_that_came_back_with_less_than_it_had_called_durable_is_recognised() {
     }
     cluster.crash(3);
     let newest = std::mem::replace(&mut cluster.hosts.get_mut(&3).unwrap().disk, old);
-    // Each start adds to its log, until there is as much of it as it had called durable. What it lost stays lost.
+    // Each start appends to the log, which eventually passes the durable position it had advertised. The loss must
+    // still be detected.
     for start in 0..20 {
         cluster.restart(3);
         cluster.run_for(SECOND);
@@ -338,7 +339,11 @@ fn a_node_that_came_back_with_less_than_it_had_called_durable_is_recognised() {
     cluster.hosts.get_mut(&3).unwrap().disk = newest;
     cluster.restart(3);
     cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&3].node.standing(), Standing::Member, "its own disk is put back");
+    assert_eq!(
+        cluster.hosts[&3].node.standing(),
+        Standing::Member,
+        "the node serves again once its current disk is restored"
+    );
 }
 
 #[test]
@@ -368,7 +373,7 @@ fn what_a_log_gains_while_nobody_hears_makes_up_for_nothing_that_it_has_lost() {
 fn a_disk_that_was_refused_is_refused_however_often_it_is_started() {
     let mut cluster = Cluster::new(3);
     let old = cluster.hosts[&3].disk.clone();
-    // The same log, and one boot more: nothing is missing but that.
+    // The old disk lacks nothing but one boot.
     cluster.crash(3);
     cluster.restart(3);
     cluster.run_for(SECOND);
@@ -390,7 +395,7 @@ fn two_nodes_with_one_identity_are_told_apart() {
     cluster.crash(3);
     cluster.restart(3);
     cluster.settle();
-    // The copy starts from the same disk, and so with the same boot counter.
+    // The copy starts from the same disk, and therefore with the same boot counter.
     cluster.crash(3);
     let host = cluster.hosts.get_mut(&3).unwrap();
     host.disk = copy;
@@ -432,7 +437,7 @@ fn levels_are_kept_or_refused() {
     );
     assert_eq!(outcome(&mut cluster, at(get("reg/x"), Consistency::One)), Outcome::Refused(RequestRefusal::LevelFixed));
     cluster.cut(&[1], &[2, 3]);
-    // One copy is at home.
+    // Node 1 is itself a replica.
     assert!(cluster.homes("k").contains(&1));
     assert_eq!(outcome(&mut cluster, at(get("k"), Consistency::One)), Outcome::Values(Values::one("a".into())));
 }
@@ -476,22 +481,22 @@ fn a_node_whose_disk_lags_turns_writes_away_before_they_begin_and_goes_on_for_it
     let mib = "v".repeat(1 << 20);
     let config = Config { waiting_bytes_max: 8 << 20, ..told_of_changes() };
     let mut cluster = Cluster::with(3, config);
-    // The lease of stamps that the first write asks for is durable from here on.
+    // Make the timestamp reservation durable before the disk stalls.
     cluster.put(1, "warm", "up");
     cluster.hosts.get_mut(&1).unwrap().holds_back = true;
-    // Nodes 2 and 3 are enough for each write; the copy of node 1 waits for its disk.
+    // Nodes 2 and 3 form a quorum for each write, while node 1's copy waits for its disk.
     for number in 0..7 {
         assert_eq!(cluster.put(1, &format!("own {number}"), &mib).outcome, Outcome::Stored);
     }
     let refused = cluster.put(1, "own 7", &mib);
     assert!(matches!(refused.outcome, Outcome::Overloaded { .. }), "{refused:?}");
     cluster.settle();
-    assert!([1, 2, 3].iter().all(|&id| cluster.held(id, "own 7").is_none()), "nothing was done");
+    assert!([1, 2, 3].iter().all(|&id| cluster.held(id, "own 7").is_none()), "the rejected write is stored nowhere");
     let read = cluster.ask(1, get("own 0"));
     cluster.run_for(Duration::from_millis(300));
-    assert_eq!(value(&cluster.answers[&read]), mib, "reads go on: others show what this disk does not");
-    assert_eq!(cluster.put(1, "small", "v").outcome, Outcome::Stored, "what still fits goes on");
-    // What the others admit goes on here, within twice the room.
+    assert_eq!(value(&cluster.answers[&read]), mib, "reads are served by the other replicas");
+    assert_eq!(cluster.put(1, "small", "v").outcome, Outcome::Stored, "a write within the limit is accepted");
+    // Writes admitted by other coordinators are accepted up to twice the limit.
     for number in 0..20 {
         assert_eq!(cluster.put(2, &format!("other {number}"), &mib).outcome, Outcome::Stored);
     }
@@ -500,11 +505,15 @@ fn a_node_whose_disk_lags_turns_writes_away_before_they_begin_and_goes_on_for_it
     let copies = (0..20).filter(|number| cluster.held(1, &format!("other {number}")).is_some()).count();
     assert_eq!(
         copies, 8,
-        "seven of its own and eight of others are fifteen, and the sixteenth has no room for its key"
+        "7 local and 8 remote values use 15 MiB of the 16 MiB limit; a 16th does not fit with its key"
     );
     cluster.settle();
     for number in 0..20 {
-        assert_eq!(cluster.put(1, &format!("again {number}"), &mib).outcome, Outcome::Stored, "it recovers");
+        assert_eq!(
+            cluster.put(1, &format!("again {number}"), &mib).outcome,
+            Outcome::Stored,
+            "the node accepts writes again"
+        );
     }
     cluster.hosts[&1].node.check_invariants();
 }
@@ -518,7 +527,8 @@ fn while_too_many_homes_are_silent_nobody_waits_in_vain() {
         cluster.lose(1, 2);
         assert_eq!(cluster.hosts[&1].node.in_flight(), 0);
         cluster.lose(1, 3);
-        // The first goes out as a probe and waits; the next ones are answered at once, and nothing was sent for them.
+        // The first request is sent as a probe and waits. Later ones are rejected immediately, without sending
+        // anything.
         let probe = cluster.ask(1, get(k));
         let refused = Outcome::Unavailable(Unavailable::Silent { have: 1, need: 2 });
         for request in [get(k), put(k, "b"), delete(k)] {
@@ -527,11 +537,11 @@ fn while_too_many_homes_are_silent_nobody_waits_in_vain() {
         }
         assert!(!cluster.answers.contains_key(&probe));
         let alone = cluster.ask(1, ClientRequest { consistency: Consistency::One, ..get("plain") });
-        assert!(cluster.answers.contains_key(&alone), "what one home can answer is answered");
+        assert!(cluster.answers.contains_key(&alone), "a request that needs one replica is still served");
         cluster.run_for(Duration::from_millis(100));
         let next_probe = cluster.ask(1, get(k));
-        assert!(!cluster.answers.contains_key(&next_probe), "another one may go after a while");
-        // Any word of one home is enough.
+        assert!(!cluster.answers.contains_key(&next_probe), "another probe is allowed after a delay");
+        // Any message from one replica ends the fail-fast state.
         cluster.heal();
         cluster.run_for(SECOND);
         assert_eq!(value(&cluster.answer(1, get(k)).unwrap()), "a");
@@ -545,7 +555,7 @@ fn a_reader_is_never_shown_less_than_it_says_that_it_has_seen() {
     let homes = cluster.homes("plain");
     let at_one = |request| ClientRequest { consistency: Consistency::One, ..request };
     cluster.put(homes[0], "plain", "old");
-    // The newest write is on one home alone.
+    // Only one replica has the newest write.
     cluster.cut(&homes[..1], &homes[1..]);
     let written = cluster.answer(homes[0], at_one(put("plain", "new"))).unwrap();
     assert_eq!(value(&cluster.answer(homes[1], at_one(get("plain"))).unwrap()), "old");
@@ -555,7 +565,7 @@ fn a_reader_is_never_shown_less_than_it_says_that_it_has_seen() {
     assert_eq!(cluster.answers[&asked].outcome, Outcome::Unavailable(Unavailable::Behind));
     let asked = cluster.ask(homes[1], request);
     cluster.run_for(Duration::from_millis(300));
-    assert!(!cluster.answers.contains_key(&asked), "it waits for somebody who knows more");
+    assert!(!cluster.answers.contains_key(&asked), "the read waits for a replica that covers its context");
     cluster.heal();
     cluster.run_for(Duration::from_millis(600));
     assert_eq!(value(&cluster.answers[&asked]), "new");
@@ -580,14 +590,15 @@ fn one_home_shows_a_value_and_the_others_tell_what_they_have_seen() {
     wanted.sort_by_key(|wanted| *wanted == Wanted::Summary);
     assert_eq!(wanted, [Wanted::Record, Wanted::Summary, Wanted::Summary]);
     cluster.deliver();
-    // Who shows it has missed the newest write: all are asked, and it is not shown.
+    // The replica asked for the value has missed the newest write. The read must query the others and not return the
+    // stale value.
     cluster.cut(&homes[..1], &[homes[1], homes[2], outsider]);
     cluster.put(homes[1], "plain", "b");
     cluster.heal();
     assert_eq!(value(&cluster.get(homes[0], "plain")), "b");
 }
 
-/// Its owner has acknowledged a write since the copy was made, and its peers remember how much.
+/// The node has acknowledged a write since the copy was made, and its peers remember its durable log position.
 #[test]
 fn an_old_copy_of_a_disk_denies_nothing_before_it_is_found_out() {
     let mut cluster = Cluster::new(3);
@@ -614,7 +625,7 @@ fn a_majority_that_has_forgotten_does_not_outrun_the_peer_that_remembers() {
     let copy = cluster.hosts[&1].disk.clone();
     cluster.answer(2, ClientRequest { consistency: Consistency::All, ..put("k", "a") }).unwrap();
     cluster.crash(1);
-    // How far a peer's log was is kept in memory.
+    // Peers' log positions are kept only in memory, so node 3 forgets them.
     cluster.crash(3);
     cluster.restart(3);
     cluster.settle();

@@ -1,4 +1,4 @@
-//! How a cluster decides on its changes itself, told as stories: leaders die and are cut off, and what was decided stays.
+//! Raft tests for the configuration log: committed changes survive leader crashes and network partitions.
 
 use crate::harness::{Cluster, value};
 use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
@@ -10,7 +10,7 @@ use quorate_core::{Input, Standing};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A change that can be told from others: it lets somebody in.
+/// Returns a distinguishable change: the admission of node `id`.
 fn admitting(id: u32, address: &str) -> Change {
     let member = Member::new(NodeId(id), "z", format!("r{id}"));
     Change::Admit { member, address: address.to_owned(), incarnation: Incarnation(u64::from(id)) }
@@ -20,14 +20,14 @@ fn state(cluster: &Cluster, id: u32) -> &ClusterState {
     cluster.hosts[&id].node.cluster().unwrap()
 }
 
-/// Who leads by the word of all these.
+/// Returns the leader that all of `ids` agree on.
 fn leader(cluster: &Cluster, ids: &[u32]) -> u32 {
     let said: Vec<_> = ids.iter().map(|id| cluster.hosts[id].node.leader()).collect();
     assert!(said.iter().all(|leader| *leader == said[0]), "{said:?}");
-    said[0].1.expect("somebody leads").0
+    said[0].1.expect("there is a leader").0
 }
 
-/// Somebody comes and goes again: what is left of it can be told from everything else.
+/// Admits and removes node `id`, which leaves a recognizable row in the cluster state.
 fn visit(cluster: &mut Cluster, on: u32, id: u32, address: &str) {
     for change in [admitting(id, address), Change::Remove { node: NodeId(id) }] {
         cluster.propose(on, &change);
@@ -46,7 +46,7 @@ fn one_leads_and_everybody_acts_by_what_is_decided() {
         let all = cluster.ids();
         cluster.run_for(SECOND + SECOND);
         leader(&cluster, &all[..all.len().min(3)]);
-        // Whoever is asked passes it on, and those who have no vote hear of it when they are spoken to.
+        // Any node forwards a proposal to the leader. Non-voters learn of the change when a peer contacts them.
         for (at, &on) in all[..all.len().min(3)].iter().enumerate() {
             cluster.propose(on, &admitting(20 + at as u32, "a"));
             cluster.run_for(SECOND);
@@ -98,11 +98,11 @@ fn who_is_about_to_stop_has_somebody_else_lead_before_anybody_misses_it() {
         assert_ne!(second, first);
         cluster.crash(first);
         visit(&mut cluster, second, round, "a");
-        assert!(state(&cluster, second).member_row(NodeId(round)).is_some(), "the others decide");
+        assert!(state(&cluster, second).member_row(NodeId(round)).is_some(), "the remaining nodes commit changes");
         cluster.restart(first);
         cluster.run_for(SECOND);
     }
-    // Nobody else is there: it leads on.
+    // With no other node up, the leader keeps its role.
     let last = leader(&cluster, &all);
     others(&all, last).into_iter().for_each(|id| cluster.crash(id));
     cluster.handle(last, Input::HandOver);
@@ -119,16 +119,16 @@ fn what_a_leader_writes_while_it_is_cut_off_was_never_decided() {
     let rest = others(&all, old);
     let before = state(&cluster, old).epoch();
     cluster.cut(&[old], &rest);
-    cluster.propose(old, &admitting(20, "of nobody"));
+    cluster.propose(old, &admitting(20, "uncommitted"));
     cluster.run_for(SECOND + SECOND);
     assert_eq!(state(&cluster, old).epoch(), before);
-    assert_eq!(cluster.hosts[&old].node.leader().1, None, "who hears no majority leads nobody");
-    cluster.propose(leader(&cluster, &rest), &admitting(21, "of all"));
+    assert_eq!(cluster.hosts[&old].node.leader().1, None, "a leader without a majority steps down");
+    cluster.propose(leader(&cluster, &rest), &admitting(21, "committed"));
     cluster.run_for(SECOND);
     let term = cluster.hosts[&rest[0]].node.leader().0;
     cluster.heal();
     cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&old].node.leader().0, term, "it comes back without a claim");
+    assert_eq!(cluster.hosts[&old].node.leader().0, term, "the old leader rejoins without raising the term");
     for id in all {
         assert_eq!((state(&cluster, id).names(NodeId(20)), state(&cluster, id).names(NodeId(21))), (false, true));
     }
@@ -136,7 +136,7 @@ fn what_a_leader_writes_while_it_is_cut_off_was_never_decided() {
 
 #[test]
 fn who_was_away_for_longer_than_entries_are_kept_learns_what_they_have_made_of_the_cluster() {
-    // A voter, one that has led and written what nobody else has, and somebody without a vote.
+    // Cases: a voter, a former leader with an unreplicated entry, and a non-voter.
     for (nodes, away_votes, has_led) in [(3, true, false), (3, true, true), (4, false, false)] {
         let mut cluster = Cluster::deciding(nodes);
         cluster.run_for(SECOND);
@@ -147,7 +147,7 @@ fn who_was_away_for_longer_than_entries_are_kept_learns_what_they_have_made_of_t
         let away = if has_led { first } else { all.iter().copied().find(follows).unwrap() };
         if has_led {
             cluster.cut(&[away], &others(&all, away));
-            cluster.propose(away, &admitting(99, "of nobody"));
+            cluster.propose(away, &admitting(99, "uncommitted"));
             cluster.run_for(Duration::from_millis(20));
         }
         cluster.crash(away);
@@ -165,7 +165,7 @@ fn who_was_away_for_longer_than_entries_are_kept_learns_what_they_have_made_of_t
         cluster.run_for(SECOND);
         assert_eq!(state(&cluster, away), state(&cluster, first));
         assert!(!state(&cluster, away).names(NodeId(99)));
-        // And it goes on from there.
+        // It continues to follow the log after the snapshot.
         visit(&mut cluster, first, 30, "a");
         cluster.run_for(SECOND);
         cluster.compare(first);
@@ -185,14 +185,14 @@ fn what_stands_behind_a_snapshot_goes_where_it_is_of_another_leader() {
     let deposed = leader(&cluster, &[1, 2, 3]);
     let rest = others(&[1, 2, 3], deposed);
     cluster.cut(&[deposed], &rest);
-    (20..30).for_each(|id| cluster.propose(deposed, &admitting(id, "of nobody")));
+    (20..30).for_each(|id| cluster.propose(deposed, &admitting(id, "uncommitted")));
     cluster.run_for(SECOND + SECOND);
     let decided = state(&cluster, rest[0]).clone();
     let behind = |cluster: &Cluster| {
         let facts = quorate_core::storage::store::facts(&cluster.hosts[&deposed].disk).unwrap();
         facts.entries.range(decided.epoch().next()..).count()
     };
-    assert!(behind(&cluster) > 0, "it has written more than the others have decided");
+    assert!(behind(&cluster) > 0, "the deposed leader has entries beyond the committed index");
     let (read, rows) = (decided.last_read(), decided.rows().all().collect());
     cluster.say(rest[0], deposed, Body::ConfigLog(ConfigLogMessage::State { read, rows }));
     assert_eq!((state(&cluster, deposed), behind(&cluster)), (&decided, 0));
@@ -200,7 +200,7 @@ fn what_stands_behind_a_snapshot_goes_where_it_is_of_another_leader() {
 
 #[test]
 fn a_vote_and_what_was_acknowledged_survive_any_crash() {
-    // Storage of one voter ends late: it says nothing that is not on its disk, and the others go on without it.
+    // Delay one voter's writes. It must acknowledge nothing that is not on its disk.
     let mut cluster = Cluster::deciding(3);
     cluster.run_for(SECOND);
     let first = leader(&cluster, &[1, 2, 3]);
@@ -210,7 +210,7 @@ fn a_vote_and_what_was_acknowledged_survive_any_crash() {
     let before = state(&cluster, first).epoch();
     cluster.propose(first, &admitting(20, "a"));
     cluster.run_for(Duration::from_millis(200));
-    assert_eq!(state(&cluster, first).epoch(), before, "two of three have it, and one not on its disk");
+    assert_eq!(state(&cluster, first).epoch(), before, "the entry is on two of three voters, but durable on only one");
     cluster.hosts.get_mut(&slow).unwrap().holds_back = false;
     cluster.release_storage(slow);
     cluster.run_for(SECOND);
@@ -218,7 +218,7 @@ fn a_vote_and_what_was_acknowledged_survive_any_crash() {
     cluster.crash(first);
     cluster.restart(dies);
     cluster.run_for(SECOND + SECOND);
-    assert!(state(&cluster, dies).names(NodeId(20)), "whoever leads now has it");
+    assert!(state(&cluster, dies).names(NodeId(20)), "the new leader has the committed entry");
 }
 
 #[test]
@@ -237,9 +237,9 @@ fn a_node_that_lost_its_disk_votes_again_once_it_was_let_in_and_chosen() {
     cluster.run_for(Duration::from_secs(12));
     assert_eq!(cluster.hosts[&wiped].node.standing(), Standing::Member);
     let voters = state(&cluster, rest[0]).voters();
-    let its = voters.iter().find(|voter| voter.node.0 == wiped).expect("it was chosen again");
+    let its = voters.iter().find(|voter| voter.node.0 == wiped).expect("the node is a voter again");
     assert!(its.life > Epoch(1));
-    // Now one of the others may go.
+    // The cluster now tolerates the failure of another voter.
     cluster.crash(rest[0]);
     cluster.run_for(SECOND);
     leader(&cluster, &[wiped, rest[1]]);
@@ -252,7 +252,7 @@ fn a_lost_disk_is_filled_again_and_then_counts() {
         cluster.run_for(SECOND);
         let homes = cluster.homes(k);
         let wiped = homes[2];
-        // One home missed the write, and the one that is lost had it.
+        // One replica misses the write, and the replica that will be wiped has it.
         cluster.cut(&[homes[1]], &[homes[0], wiped]);
         cluster.put(homes[0], k, "a");
         cluster.drop_waiting();
@@ -266,7 +266,7 @@ fn a_lost_disk_is_filled_again_and_then_counts() {
         cluster.run_for(Duration::from_secs(30));
         assert_eq!(cluster.hosts[&wiped].node.refilling(), 0, "{k}");
         assert!(cluster.held(wiped, k).is_some(), "{k}");
-        // It speaks for the write again, beside the home that may never have heard of it.
+        // The rebuilt replica has the write, so it forms a correct quorum with the replica that may have missed it.
         cluster.crash(homes[0]);
         cluster.run_for(SECOND);
         assert_eq!(value(&cluster.get(wiped, k)), "a", "{k}");
@@ -289,7 +289,7 @@ fn copies_that_too_few_others_have_are_not_taken_for_whole() {
         cluster.run_for(Duration::from_millis(100));
     }
     cluster.run_for(Duration::from_secs(30));
-    // One of three is left: there may have been writes that it never heard of.
+    // Only one of three replicas is left, and it may have missed writes.
     homes[1..].iter().for_each(|home| assert!(cluster.hosts[home].node.refilling() > 0));
 }
 
@@ -304,7 +304,7 @@ fn a_leader_that_has_no_vote_any_more_leads_nobody() {
     cluster.run_for(Duration::from_millis(100));
     assert_eq!(cluster.hosts[&old].node.leader().1, None);
     cluster.run_for(SECOND + SECOND);
-    // It is chosen again for the committee, and follows.
+    // It is added to the voter set again, as a follower.
     assert_ne!(leader(&cluster, &all), old);
     assert!(state(&cluster, old).voters().iter().any(|voter| voter.node.0 == old));
 }
@@ -322,9 +322,9 @@ fn a_leader_that_leaves_gives_its_place_to_another_and_takes_no_majority_with_it
             cluster.run_for(Duration::from_millis(10));
             !state(&cluster, old).names(NodeId(old))
         };
-        (0..3_000).find(has_gone).expect("it goes");
+        (0..3_000).find(has_gone).expect("the node leaves the cluster");
         assert!(cluster.heard.iter().any(|kind| kind.name() == "TimeoutNow"));
-        // At this very moment the next one fails, and its leader with it.
+        // Crash the next leader at that very moment.
         let rest: Vec<u32> = others(&cluster.ids(), old);
         let (term, next) = cluster.hosts[&rest[0]].node.leader();
         assert!(term > Term(0) && next != Some(NodeId(old)));
@@ -353,7 +353,8 @@ fn nobody_leads_who_lacks_what_was_decided() {
         cluster.crash(old);
         cluster.heal();
         cluster.run_for(SECOND + SECOND);
-        rest.iter().for_each(|&on| assert!(state(&cluster, on).names(NodeId(id)), "n{on} knows n{id}"));
+        rest.iter()
+            .for_each(|&on| assert!(state(&cluster, on).names(NodeId(id)), "n{on} must know that n{id} was admitted"));
         cluster.propose(leader(&cluster, &rest), &Change::Remove { node: NodeId(id) });
         cluster.run_for(SECOND);
         cluster.restart(old);
@@ -371,7 +372,7 @@ fn what_nobody_can_decide_does_not_go_round() {
     cluster.heard.clear();
     (0..20).for_each(|_| cluster.propose(5, &Change::Nothing));
     let proposals = cluster.heard.iter().filter(|kind| kind.name() == "Propose").count();
-    assert!((1..=20).contains(&proposals), "each to one who may know who leads: {proposals}");
+    assert!((1..=20).contains(&proposals), "each proposal is forwarded at most once, got {proposals} messages");
 }
 
 #[test]
@@ -382,7 +383,7 @@ fn an_answer_that_comes_again_is_not_answered_again() {
     let [late, other] = others(&[1, 2, 3], first)[..] else { panic!() };
     cluster.propose(first, &Change::Nothing);
     cluster.cut(&[late], &[other]);
-    // What it says of one entry arrives again and again, while it is brought the next.
+    // The ack for one entry is duplicated many times while the next entry is being sent.
     cluster.hosts.get_mut(&late).unwrap().holds_back = true;
     cluster.propose(first, &admitting(20, "a"));
     let up_to = Epoch(state(&cluster, first).epoch().0 - 1);
@@ -402,7 +403,7 @@ fn what_an_earlier_leader_wrote_is_decided_with_an_entry_of_the_next() {
     let first = leader(&cluster, &all);
     let rest = others(&all, first);
     let before = state(&cluster, first).epoch();
-    // One voter has an entry that was never decided, and is the one that can lead next.
+    // One voter gets an uncommitted entry and is the only one that can be elected next.
     cluster.cut(&[first], &rest[1..]);
     cluster.propose(first, &admitting(20, "a"));
     cluster.crash(first);
@@ -417,7 +418,7 @@ fn what_an_earlier_leader_wrote_is_decided_with_an_entry_of_the_next() {
         let has = ConfigLogMessage::Appended { term, is_fitting: true, up_to };
         cluster.say(voter, rest[0], Body::ConfigLog(has));
     }
-    assert_eq!(state(&cluster, rest[0]).epoch(), before, "somebody with a later entry could still be chosen");
+    assert_eq!(state(&cluster, rest[0]).epoch(), before, "a node with a later entry could still be elected");
 }
 
 #[test]
@@ -426,12 +427,12 @@ fn a_refusal_tells_the_term_in_which_a_vote_was_given() {
     cluster.run_for(SECOND);
     let first = leader(&cluster, &[1, 2, 3]);
     let [behind, gone] = others(&[1, 2, 3], first)[..] else { panic!() };
-    // The longest log, of an earlier election: nobody can be told of it.
+    // The node with the longest log is in an old term and cannot replicate its entry.
     cluster.cut(&[first], &[behind, gone]);
     cluster.propose(first, &admitting(20, "a"));
     cluster.crash(gone);
     cluster.run_for(SECOND);
-    // Somebody got its vote in a later election, and died.
+    // A candidate gets the other node's vote in a later term, and crashes.
     let term = Term(cluster.hosts[&behind].node.leader().0.0 + 1);
     let last = EntryId { term, epoch: Epoch(100) };
     cluster.say(
@@ -442,7 +443,7 @@ fn a_refusal_tells_the_term_in_which_a_vote_was_given() {
     cluster.run_for(SECOND);
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
-    assert_eq!(leader(&cluster, &[first, behind]), first, "the other one lacks something");
+    assert_eq!(leader(&cluster, &[first, behind]), first, "only the node with the longer log can be elected");
 }
 
 #[test]
@@ -460,7 +461,7 @@ fn who_is_behind_learns_it_from_a_life_that_it_does_not_know_yet() {
     let member = Member::new(NodeId(wiped), "z", format!("r{wiped}"));
     cluster.propose(first, &Change::Admit { member, address: String::new(), incarnation });
     cluster.run_for(SECOND + SECOND);
-    // Nobody else can be reached.
+    // Only the readmitted node is reachable.
     cluster.heal();
     cluster.cut(&[behind], &others(&others(&all, behind), wiped));
     cluster.run_for(Duration::from_secs(20));

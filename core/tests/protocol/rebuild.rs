@@ -1,4 +1,4 @@
-//! A home that has lost its copies, or missed much, is brought it without being in its clients' way.
+//! Replica rebuild and bulk replay tests: a replica gets its missing data without starving client requests.
 
 use crate::harness::{Cluster, key, told_of_changes};
 use quorate_core::cluster::Change;
@@ -27,23 +27,23 @@ fn a_disk_that_is_brought_much_is_free_for_others_most_of_the_time() {
         cluster.cut(&[3], &[1, 2]);
         let keys = write(&mut cluster, 500);
         cluster.run_for(SECOND);
-        // Whatever its disk is asked for takes one turn.
+        // Every disk operation takes one tick.
         let host = cluster.hosts.get_mut(&3).unwrap();
         (host.holds_back, host.is_slow) = (true, true);
         cluster.heal();
         let (mut turns, mut busy) = (0, 0);
         while !has_all(&cluster, 3, &keys) {
-            assert!(turns < 1_000, "it is brought all of it");
+            assert!(turns < 1_000, "the replay must finish");
             let before = cluster.hosts[&3].disk.applied();
             cluster.run_for(Duration::from_millis(10));
             busy += usize::from(cluster.hosts[&3].disk.applied() > before);
             turns += usize::from(busy > 0);
         }
-        assert_eq!(3 * busy < turns, share == 25, "{busy} of {turns} turns");
+        assert_eq!(3 * busy < turns, share == 25, "disk busy in {busy} of {turns} ticks");
     }
 }
 
-/// The third node comes back on an empty disk, and is let in.
+/// Restarts node 3 on an empty disk and proposes its admission.
 fn replace(cluster: &mut Cluster) {
     cluster.crash(3);
     cluster.come_back_blank(3, 777);
@@ -64,7 +64,7 @@ fn what_several_hold_of_a_lost_disk_is_brought_once() {
     assert_eq!(cluster.hosts[&3].node.refilling(), 0);
     assert!(has_all(&cluster, 3, &keys));
     let brought = cluster.heard.iter().filter(|kind| kind.name() == "Hint").count();
-    assert!(brought < keys.len() + keys.len() / 4, "{brought} records were brought, of {}", keys.len());
+    assert!(brought < keys.len() + keys.len() / 4, "{brought} records were streamed for {} keys", keys.len());
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_partition_that_cannot_be_filled_is_in_no_others_way() {
         cluster.cannot_be_brought = Some(key(cannot));
         replace(&mut cluster);
         cluster.run_for(Duration::from_secs(30));
-        assert_eq!(cluster.hosts[&3].node.refilling(), 1, "all but that of {cannot}");
+        assert_eq!(cluster.hosts[&3].node.refilling(), 1, "only the partition of {cannot} is still rebuilding");
         cluster.cannot_be_brought = None;
         cluster.run_for(Duration::from_secs(10));
         assert_eq!(cluster.hosts[&3].node.refilling(), 0);

@@ -1,5 +1,5 @@
-//! How a cluster changes under its clients, told as stories: homes are replaced, nodes come back with a new life, and
-//! nobody who asks ever hears of an epoch.
+//! Reconfiguration tests: replicas are replaced and nodes return with new incarnations, without clients ever seeing an
+//! epoch.
 
 use crate::harness::{Cluster, get, key, put, value};
 use quorate_core::Standing;
@@ -23,7 +23,7 @@ fn step(cluster: &Cluster, k: &str, step: Step) -> Change {
     Change::Partitions(vec![PartitionChange { group: GroupId(0), partition, step }])
 }
 
-/// The change that moves the copy of `away` to `to`.
+/// Returns the change that starts moving the key's replica from node `from` to node `to`.
 fn replacing(cluster: &Cluster, k: &str, away: u32, to: u32) -> Change {
     let homes = cluster.homes(k).into_iter().map(|home| NodeId(if home == away { to } else { home })).collect();
     step(cluster, k, Step::WriteBoth { homes })
@@ -34,7 +34,7 @@ fn admitting(id: u32, incarnation: Incarnation) -> Change {
     Change::Admit { member, address: format!("10.0.0.{id}:7000"), incarnation }
 }
 
-/// A key, its homes, and somebody who is none.
+/// Returns the key's replicas, and one node that is not a replica.
 fn place(cluster: &Cluster, k: &str) -> (Vec<u32>, u32) {
     let homes = cluster.homes(k);
     let other = ALL.into_iter().find(|id| !homes.contains(id)).unwrap();
@@ -60,13 +60,13 @@ fn a_home_is_replaced_under_its_clients() {
         let (homes, newcomer) = place(&cluster, k);
         cluster.put(homes[0], k, "before");
         cluster.commit(&ALL, 2, &replacing(&cluster, k, homes[2], newcomer));
-        assert_eq!(cluster.put(homes[1], k, "while both are homes").outcome, Outcome::Stored);
-        assert!(cluster.held(newcomer, k).is_some(), "what is written now reaches both sides");
+        assert_eq!(cluster.put(homes[1], k, "during the move").outcome, Outcome::Stored);
+        assert!(cluster.held(newcomer, k).is_some(), "a write during the move reaches the old and new replica sets");
         cluster.commit(&ALL, 3, &step(&cluster, k, Step::UseNew));
-        // Whoever leaves and one that stays are gone: the newcomer's copy is needed.
+        // Crash the outgoing replica and a remaining one, so that a quorum needs the new replica.
         cluster.crash(homes[2]);
         cluster.crash(homes[1]);
-        assert_eq!(value(&cluster.get(homes[0], k)), "while both are homes");
+        assert_eq!(value(&cluster.get(homes[0], k)), "during the move");
         for id in [homes[0], newcomer] {
             let state = cluster.hosts[&id].node.cluster().unwrap();
             let replicas = state.replicas(GroupId(0), partition_of(&cluster, k));
@@ -87,7 +87,7 @@ fn while_a_partition_moves_a_region_speaks_for_both_sides() {
     let consistency = Consistency::Regional(Regional::EachQuorum);
     let asked = cluster.ask(homes[0], ClientRequest { consistency, ..put("plain", "x") });
     cluster.run_for(SECOND + SECOND);
-    assert_eq!(cluster.answers[&asked].outcome, Outcome::Unknown, "of the new homes one alone has it");
+    assert_eq!(cluster.answers[&asked].outcome, Outcome::Unknown, "only one of the new replicas has the write");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn while_a_partition_moves_neither_side_alone_is_enough() {
         let others: Vec<u32> = ALL.into_iter().filter(|id| !homes.contains(id)).collect();
         let to = [homes[2], others[0], others[1]].map(NodeId).into();
         cluster.commit(&ALL, 2, &step(&cluster, k, Step::WriteBoth { homes: to }));
-        // A majority of the old homes is there, and one of the new ones.
+        // A majority of the old replicas is up, but only one of the new ones.
         cluster.crash(others[0]);
         cluster.crash(others[1]);
         let asked = cluster.ask(homes[0], put(k, "x"));
@@ -127,8 +127,12 @@ fn a_coordinator_that_is_behind_learns_from_a_home_within_the_same_request() {
         assert_eq!(cluster.put(coordinator, k, "b").outcome, Outcome::Stored);
         let state = cluster.hosts[&coordinator].node.cluster().unwrap();
         assert_eq!(state.replicas(GroupId(0), partition_of(&cluster, k)).epoch, Epoch(2));
-        assert_eq!(state.epoch(), ClusterState::FOUNDED, "it has read no change: it knows one partition");
-        // What it was told is durable, and the change itself comes late.
+        assert_eq!(
+            state.epoch(),
+            ClusterState::FOUNDED,
+            "it learned one partition's configuration without applying the log"
+        );
+        // The learned configuration survives a restart, and the log entry arrives afterwards.
         cluster.crash(coordinator);
         cluster.restart(coordinator);
         cluster.settle();
@@ -145,7 +149,7 @@ fn a_home_that_is_behind_is_told_and_asked_again_without_time_passing() {
         let (homes, newcomer) = place(&cluster, k);
         cluster.put(homes[0], k, "a");
         cluster.run_for(Duration::from_millis(20));
-        // The coordinator alone has read the change; every home must learn of it before it answers.
+        // Only the coordinator has applied the change. Each replica must learn of it before replying.
         cluster.commit(&[newcomer], 2, &replacing(&cluster, k, homes[2], newcomer));
         assert_eq!(cluster.put(newcomer, k, "b").outcome, Outcome::Stored);
         assert_eq!(value(&cluster.get(homes[0], k)), "b");
@@ -166,7 +170,7 @@ fn a_change_takes_effect_when_it_is_durable_and_not_before() {
     cluster.hosts.get_mut(&id).unwrap().holds_back = false;
     cluster.release_storage(id);
     assert_eq!(epochs(&cluster, id), [1, 2]);
-    // A crash before that forgets it, and the host tells again.
+    // A crash before the change is durable loses it. The host must deliver it again.
     let id = homes[1];
     cluster.hosts.get_mut(&id).unwrap().holds_back = true;
     cluster.commit(&[id], 2, &replacing(&cluster, k, homes[2], newcomer));
@@ -181,12 +185,12 @@ fn changes_come_in_order_and_a_repeat_changes_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.commit(&[1], 4, &Change::Nothing);
     let gap = Notice::Configuration(ConfigurationNotice::Gap { wanted: Epoch(2) });
-    assert!(has_said(&cluster, 1, &gap), "what comes too early is refused");
+    assert!(has_said(&cluster, 1, &gap), "a change that skips an epoch is rejected");
     for epoch in [2, 3, 2, 3, 4] {
         cluster.commit(&[1], epoch, &Change::Nothing);
     }
     assert_eq!(epochs(&cluster, 1), [1, 2, 3, 4]);
-    // One that does not fit is an entry all the same.
+    // An inapplicable change still advances the epoch.
     cluster.commit(&[1], 5, &Change::Remove { node: NodeId(2) });
     assert_eq!(cluster.hosts[&1].node.cluster().unwrap().epoch(), Epoch(5));
     assert!(
@@ -203,7 +207,7 @@ fn what_a_home_stores_across_a_change_helps_no_older_quorum() {
         let (homes, newcomer) = place(&cluster, k);
         let (coordinator, slow) = (homes[0], homes[1]);
         cluster.cut(&[homes[2]], &ALL);
-        // The change is on its way to the disk of one home when a write comes from somebody who knows nothing of it.
+        // One replica is still persisting the change when a write arrives from a coordinator in the old epoch.
         cluster.hosts.get_mut(&slow).unwrap().holds_back = true;
         cluster.commit(&[slow], 2, &replacing(&cluster, k, coordinator, newcomer));
         let asked = cluster.ask(coordinator, put(k, "a"));
@@ -213,7 +217,7 @@ fn what_a_home_stores_across_a_change_helps_no_older_quorum() {
         cluster.release_storage(slow);
         cluster.settle();
         assert_eq!(cluster.answers[&asked].outcome, Outcome::Stored);
-        assert!(cluster.held(newcomer, k).is_some(), "{k}: whoever reads from the new homes finds it");
+        assert!(cluster.held(newcomer, k).is_some(), "{k}: the write must reach the new replica set");
     }
 }
 
@@ -224,7 +228,7 @@ fn an_open_phase_begins_anew_and_the_answers_to_the_old_one_count_for_nothing() 
     let (homes, newcomer) = place(&cluster, k);
     let coordinator = homes[0];
     cluster.put(coordinator, k, "a");
-    // The answers of the old homes to the write's question wait on the network.
+    // Delay the old replicas' replies to the write's query phase.
     let asked = cluster.ask(coordinator, put(k, "b"));
     for &home in &homes[1..] {
         cluster.deliver_between(coordinator, home);
@@ -234,12 +238,12 @@ fn an_open_phase_begins_anew_and_the_answers_to_the_old_one_count_for_nothing() 
         Step::WriteBoth { homes: others.chain([NodeId(homes[2])]).collect() }
     });
     cluster.commit(&ALL, 2, &everything_moves);
-    // They arrive now: a majority of the old homes, asked under the old epoch.
+    // Now deliver them: a majority of the old replicas, replying in the old epoch.
     for &home in &homes[1..] {
         cluster.deliver_between(home, coordinator);
     }
     assert!(!cluster.answers.contains_key(&asked));
-    assert!(cluster.held(newcomer, k).is_none(), "nothing is stored on old answers");
+    assert!(cluster.held(newcomer, k).is_none(), "replies from the old epoch must not start the store phase");
     cluster.deliver();
     assert_eq!(cluster.answers[&asked].outcome, Outcome::Stored);
     assert!(cluster.held(newcomer, k).is_some());
@@ -260,9 +264,9 @@ fn a_node_without_its_disk_asks_to_be_let_in_and_its_copies_do_not_count() {
         let asks = Notice::Identity(IdentityNotice::AsksIn { node: NodeId(wiped), incarnation });
         assert!(has_said(&cluster, homes[0], &asks) && has_said(&cluster, homes[1], &asks));
         let refused = cluster.get(wiped, k).outcome;
-        assert_eq!(refused, Outcome::Unavailable(Unavailable::Blank), "nobody has let it in");
+        assert_eq!(refused, Outcome::Unavailable(Unavailable::Blank), "the node is not admitted yet");
 
-        // A restart asks with the same life.
+        // After a restart, the node asks to rejoin with the same incarnation.
         cluster.crash(wiped);
         cluster.restart(wiped);
         cluster.settle();
@@ -270,10 +274,10 @@ fn a_node_without_its_disk_asks_to_be_let_in_and_its_copies_do_not_count() {
         cluster.commit(&[1, 2, 3], 2, &admitting(wiped, incarnation));
         cluster.settle();
         assert_eq!(cluster.hosts[&wiped].node.standing(), Standing::Member);
-        assert_eq!(value(&cluster.get(wiped, k)), "a", "it coordinates");
+        assert_eq!(value(&cluster.get(wiped, k)), "a", "the node can coordinate requests");
         assert_eq!(cluster.put(wiped, k, "b").outcome, Outcome::Stored);
 
-        // One true copy and an empty one are no majority.
+        // One in-sync replica and one empty replica are not a quorum.
         cluster.crash(homes[1]);
         let asked = cluster.ask(homes[0], get(k));
         cluster.run_for(SECOND + SECOND);
@@ -281,7 +285,7 @@ fn a_node_without_its_disk_asks_to_be_let_in_and_its_copies_do_not_count() {
         assert!(matches!(outcome, Outcome::Unavailable(Unavailable::TimedOut { .. })), "{outcome:?}");
         cluster.restart(homes[1]);
         cluster.settle();
-        // It has caught up, and a change says so.
+        // A configuration change marks the replica as in sync.
         let count = Step::Count { node: NodeId(wiped), life: Epoch(2) };
         cluster.commit(&[1, 2, 3], 3, &step(&cluster, k, count));
         cluster.crash(homes[1]);
@@ -289,7 +293,7 @@ fn a_node_without_its_disk_asks_to_be_let_in_and_its_copies_do_not_count() {
     }
 }
 
-/// A node loses its disk, asks to be let in, and all members learn of its new life.
+/// Wipes a node's disk, restarts it, and commits the admission of its new incarnation on `members`.
 fn let_in_anew(cluster: &mut Cluster, wiped: u32, members: &[u32]) {
     cluster.crash(wiped);
     cluster.come_back_blank(wiped, 778);
@@ -306,8 +310,8 @@ fn a_late_answer_to_the_old_life_counts_for_nothing_in_the_new_one() {
     let homes = cluster.homes(k);
     let wiped = homes[2];
     cluster.put(homes[0], k, "a");
-    // The old life asks, and the answers stay on the network.
-    cluster.ask(wiped, put(k, "of the old life"));
+    // The old incarnation sends a request, and the replies are delayed.
+    cluster.ask(wiped, put(k, "old incarnation"));
     for &home in &homes[..2] {
         cluster.deliver_between(wiped, home);
     }
@@ -315,24 +319,25 @@ fn a_late_answer_to_the_old_life_counts_for_nothing_in_the_new_one() {
     assert!(!late.is_empty());
     cluster.drop_waiting();
     let_in_anew(&mut cluster, wiped, &[1, 2, 3]);
-    // The new life begins its boots and its requests at 1 again.
+    // The new incarnation's boot and request counters start at 1 again.
     cluster.cut(&[homes[0]], &[wiped]);
-    let asked = cluster.ask(wiped, put(k, "of the new life"));
+    let asked = cluster.ask(wiped, put(k, "new incarnation"));
     cluster.deliver();
     for message in late {
         cluster.hear(wiped, homes[0], message);
     }
     cluster.deliver();
-    assert_eq!(cluster.answers.get(&asked), None, "one home and an answer to somebody else are no majority");
+    assert_eq!(cluster.answers.get(&asked), None, "one replica plus a reply to the old incarnation is not a quorum");
 }
 
-/// Where it keeps no copy, nothing changes with its new life: not even the epoch tells the two apart.
+/// If the node is not a replica of the partition, its readmission does not change the partition's epoch. Only the
+/// incarnation distinguishes the replies.
 #[test]
 fn a_late_answer_to_the_old_life_counts_for_nothing_where_it_keeps_no_copy() {
     let k = "reg/x";
     let mut cluster = Cluster::new(4);
     let homes = cluster.homes(k);
-    let wiped = (1..=4).find(|node| !homes.contains(node)).expect("three of four keep a copy");
+    let wiped = (1..=4).find(|node| !homes.contains(node)).expect("only three of the four nodes are replicas");
     cluster.put(homes[0], k, "a");
     cluster.ask(wiped, get(k));
     cluster.deliver_between(wiped, homes[0]);
@@ -347,10 +352,10 @@ fn a_late_answer_to_the_old_life_counts_for_nothing_where_it_keeps_no_copy() {
         cluster.hear(wiped, homes[0], message);
     }
     cluster.deliver();
-    assert_eq!(cluster.answers.get(&asked), None, "one home and an answer to somebody else are no majority");
+    assert_eq!(cluster.answers.get(&asked), None, "one replica plus a reply to the old incarnation is not a quorum");
 }
 
-/// The third of three nodes, which is down, comes back on an empty disk and is let in.
+/// Restarts the crashed node 3 on an empty disk and admits it.
 fn replace_third(cluster: &mut Cluster, seed: u64) {
     cluster.come_back_blank(3, seed);
     cluster.settle();
@@ -365,7 +370,7 @@ fn the_old_life_is_refused_wherever_the_new_one_is_known() {
     let old = cluster.hosts[&3].disk.clone();
     cluster.crash(3);
     replace_third(&mut cluster, 779);
-    // Somebody finds the old disk and puts it back.
+    // An operator puts the old disk back.
     cluster.crash(3);
     cluster.hosts.get_mut(&3).unwrap().disk = old;
     cluster.restart(3);
@@ -391,7 +396,7 @@ fn a_node_that_nobody_founded_becomes_a_member_and_the_host_hears_its_address() 
     assert!(has_said(&cluster, 1, &told));
     for k in ["plain", "reg/x"] {
         assert_eq!(cluster.put(4, k, "through the newcomer").outcome, Outcome::Stored);
-        // And it can be given a partition.
+        // The new node can also be assigned a partition.
         let homes = cluster.homes(k);
         let epoch = cluster.hosts[&1].node.cluster().unwrap().epoch().0;
         cluster.commit(&[1, 2, 3, 4], epoch + 1, &replacing(&cluster, k, homes[2], 4));
@@ -431,10 +436,17 @@ fn a_copy_from_before_it_was_let_in_is_looked_at_before_it_counts() {
     cluster.restart(3);
     cluster.commit(&[3], 2, &admitting(3, incarnation));
     cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&3].node.standing(), Standing::Returning, "nobody has looked at it");
+    assert_eq!(
+        cluster.hosts[&3].node.standing(),
+        Standing::Returning,
+        "no peer has verified the node's log position yet"
+    );
     cluster.heal();
     cluster.run_for(SECOND);
-    assert!(matches!(cluster.hosts[&3].node.standing(), Standing::Blank(_)), "it has lost what it had stored");
+    assert!(
+        matches!(cluster.hosts[&3].node.standing(), Standing::Blank(_)),
+        "the node lost acknowledged data and must be fenced"
+    );
 }
 
 #[test]
@@ -472,7 +484,8 @@ fn an_old_copy_is_looked_at_by_a_majority_of_the_members_of_now() {
     assert_eq!(cluster.put(1, "reg/x", "a").outcome, Outcome::Stored);
     cluster.crash(1);
     cluster.hosts.get_mut(&1).unwrap().disk = old;
-    // Of three members one that has forgotten would be enough; of four it is not.
+    // Confirmation by one peer that has forgotten the log position would be a majority of three members, but is not of
+    // four.
     cluster.crash(2);
     cluster.restart(2);
     cluster.cut(&[1], &[3, 4]);
@@ -485,7 +498,10 @@ fn an_old_copy_is_looked_at_by_a_majority_of_the_members_of_now() {
     assert_eq!(cluster.hosts[&1].node.standing(), Standing::Returning);
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
-    assert!(matches!(cluster.hosts[&1].node.standing(), Standing::Blank(_)), "it has lost what it had stored");
+    assert!(
+        matches!(cluster.hosts[&1].node.standing(), Standing::Blank(_)),
+        "the node lost acknowledged data and must be fenced"
+    );
 }
 
 #[test]
@@ -513,7 +529,7 @@ fn a_late_word_of_a_boot_that_is_heard_no_more_still_tells_how_far_its_log_had_c
     let late = cluster.take_waiting(3, 1);
     assert!(!late.is_empty());
     cluster.cut(&[2], &[3]);
-    // Somebody asks for its place, and is not let in.
+    // A new incarnation asks to rejoin but is not admitted.
     cluster.crash(3);
     cluster.come_back_blank(3, 780);
     cluster.settle();

@@ -1,4 +1,4 @@
-//! Two of three members have lost their disks, and an operator lets the third go on with what it has.
+//! Forced recovery tests: two of three members have lost their disks, and an operator continues with the third.
 
 use crate::harness::{Cluster, get, key, put, value};
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ fn state(cluster: &Cluster) -> &ClusterState {
     node(cluster, 1).cluster().unwrap()
 }
 
-/// All three hold every key.
+/// Returns a three-node cluster in which every node holds every key.
 fn written() -> Cluster {
     let mut cluster = Cluster::deciding(3);
     cluster.run_for(SECOND);
@@ -53,7 +53,7 @@ fn admit(cluster: &mut Cluster, id: u32) {
     cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
 }
 
-/// What the operator does again and again once n1 decides. True when nothing is left to do.
+/// Performs one round of the operator's steps after n1 has become the sole voter. Returns whether recovery is complete.
 fn tend(cluster: &mut Cluster) -> bool {
     let out: Vec<u32> = [2, 3].into_iter().filter(|&id| node(cluster, id).standing() != Standing::Member).collect();
     out.iter().for_each(|&id| admit(cluster, id));
@@ -63,7 +63,7 @@ fn tend(cluster: &mut Cluster) -> bool {
     out.is_empty() && [1, 2, 3].into_iter().all(|id| node(cluster, id).refilling() == 0)
 }
 
-/// It ends, and the two others answer without n1 with what that had.
+/// Asserts that recovery completes, and that n2 and n3 then serve n1's data without it.
 fn recovers(mut cluster: Cluster) {
     let is_whole = (0..40).any(|_| {
         cluster.run_for(Duration::from_millis(250));
@@ -88,11 +88,11 @@ fn who_is_left_decides_alone_where_its_operator_says_so_and_counts_what_there_is
     cluster.run_for(SECOND);
     admit(&mut cluster, 2);
     cluster.run_for(Duration::from_secs(10));
-    assert_eq!(node(&cluster, 2).standing(), Standing::Joining, "one of three decides nothing");
+    assert_eq!(node(&cluster, 2).standing(), Standing::Joining, "one of three voters cannot commit");
     let (known, change) = (state(&cluster).epoch(), alone(&cluster));
     cluster.say(2, 1, Body::ConfigLog(ConfigLogMessage::Propose { known, change, is_passed_on: true }));
     cluster.run_for(SECOND);
-    assert_eq!(node(&cluster, 1).leader().1, None, "nobody else can say so");
+    assert_eq!(node(&cluster, 1).leader().1, None, "a peer cannot trigger forced recovery");
     cluster.propose(1, &alone(&cluster));
     for id in [2, 3] {
         cluster.run_for(SECOND);
@@ -100,7 +100,10 @@ fn who_is_left_decides_alone_where_its_operator_says_so_and_counts_what_there_is
     }
     cluster.run_for(Duration::from_secs(10));
     assert_eq!(state(&cluster).voters().len(), 3);
-    assert!(node(&cluster, 2).refilling() > 0, "of registers a majority may have had more");
+    assert!(
+        node(&cluster, 2).refilling() > 0,
+        "register replicas are not yet in sync, because the lost majority may have had newer writes"
+    );
     recovers(cluster);
 }
 
@@ -118,7 +121,7 @@ fn who_was_left_out_of_a_chain_has_more_than_an_empty_disk() {
     let mut cluster = written();
     cut_off(&mut cluster, 1);
     cluster.run_for(SECOND + SECOND + SECOND);
-    // It hears of that, and is not let in again.
+    // Node 1 learns that it was removed from the chains, and its rejoin requests are lost.
     cluster.lost_kind = Some("Knock");
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
@@ -195,7 +198,7 @@ fn replica_cannot_be_listed_until_it_is_rebuilt() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Times are in hundredths of a second.
+    /// Durations are in units of 10 ms.
     #[test]
     fn it_ends_wherever_the_loss_has_met_the_cluster_and_whoever_stands_still_meanwhile(
         (out, away, back, unnoticed) in (1..=3u32, 0..150u64, 0..80u64, 0..80u64),

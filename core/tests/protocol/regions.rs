@@ -1,4 +1,4 @@
-//! Clusters that span regions: what a region decides alone, what all of them must, and what that costs on the way.
+//! Multi-region tests: local and global consistency levels, and cross-region traffic.
 
 use crate::clocks::repair;
 use crate::harness::{Cluster, get, key, put, value};
@@ -18,7 +18,7 @@ fn at(level: Regional, request: ClientRequest) -> ClientRequest {
     ClientRequest { consistency: Consistency::Regional(level), ..request }
 }
 
-/// Region a is alone, and everybody has noticed.
+/// Isolates region a, and notifies both sides of the lost connections.
 fn cut_off_a(cluster: &mut Cluster) {
     for other in [B, C] {
         cluster.cut(&A, &other);
@@ -35,12 +35,12 @@ fn a_region_that_is_cut_off_serves_its_own_and_tells_the_others_later() {
     cluster.put(1, "k", "old");
     cut_off_a(&mut cluster);
     for (on, level) in A.into_iter().zip([Regional::LocalOne, Regional::LocalQuorum, Regional::LocalQuorum]) {
-        let stored = cluster.answer(on, at(level, put("k", "new"))).expect("a region needs nobody else");
+        let stored = cluster.answer(on, at(level, put("k", "new"))).expect("a local quorum needs no other region");
         assert_eq!(stored.outcome, Outcome::Stored);
         assert_eq!(value(&cluster.answer(on, at(Regional::LocalQuorum, get("k"))).unwrap()), "new");
     }
     assert_eq!(value(&cluster.answer(2, at(Regional::LocalQuorum, get("k"))).unwrap()), "old");
-    // One is sent all the same, since what is known may be old.
+    // The first request is still sent, because the reachability information may be stale.
     cluster.ask(1, at(Regional::EachQuorum, put("k", "more")));
     let refused = cluster.answer(1, at(Regional::EachQuorum, put("k", "more"))).unwrap();
     assert!(matches!(refused.outcome, Outcome::Unavailable(Unavailable::Silent { .. })), "{refused:?}");
@@ -48,7 +48,7 @@ fn a_region_that_is_cut_off_serves_its_own_and_tells_the_others_later() {
     cluster.run_for(Duration::from_secs(5));
     for on in [2, 3, 5] {
         let held = value(&cluster.answer(on, at(Regional::LocalOne, get("k"))).unwrap());
-        assert_eq!(held, "more", "what was begun while nobody answered is brought as well");
+        assert_eq!(held, "more", "a write started during the partition is replayed too");
     }
 }
 
@@ -70,12 +70,12 @@ fn into_another_region_a_write_goes_once() {
         let ways = cluster.on_the_way(store);
         ways.into_iter().filter(|(from, to)| from % 3 != to % 3).count()
     };
-    assert_eq!(abroad(&cluster), 2, "one copy for b and one for c");
+    assert_eq!(abroad(&cluster), 2, "one message to region b and one to region c");
     cluster.deliver();
     let homes = cluster.homes("k");
     assert_eq!(homes.len(), 8);
     assert!(homes.iter().all(|&home| cluster.held(home, "k").is_some()));
-    // Whoever was to hand it on does not: the others are asked themselves.
+    // If the relay fails, the coordinator contacts the region's other replicas directly.
     let (_, hub) = {
         cluster.ask(1, at(Regional::EachQuorum, put("k", "w")));
         cluster.on_the_way(store).into_iter().find(|(_, to)| B.contains(to)).unwrap()
@@ -93,7 +93,7 @@ fn a_region_without_copies_has_no_local_levels() {
     let refused = cluster.answer(3, at(Regional::LocalOne, put("two/k", "v"))).unwrap();
     assert_eq!(refused.outcome, Outcome::Refused(RequestRefusal::NoLocalCopies));
     let stored = cluster.answer(3, at(Regional::EachQuorum, put("two/k", "v"))).unwrap();
-    assert_eq!(stored.outcome, Outcome::Stored, "and needs none there");
+    assert_eq!(stored.outcome, Outcome::Stored, "each_quorum ignores a region without replicas");
     assert_eq!(value(&cluster.answer(1, at(Regional::LocalQuorum, get("two/k"))).unwrap()), "v");
 }
 
@@ -101,7 +101,8 @@ fn a_region_without_copies_has_no_local_levels() {
 fn a_put_of_siblings_is_minted_in_its_own_region() {
     let mut cluster = Cluster::in_regions();
     let homes = cluster.homes("sib/k");
-    let outsider = A.into_iter().find(|node| !homes.contains(node)).expect("two of three have copies");
+    let outsider =
+        A.into_iter().find(|node| !homes.contains(node)).expect("only two of the region's three nodes are replicas");
     cut_off_a(&mut cluster);
     let stored = cluster.answer(outsider, at(Regional::LocalQuorum, put("sib/k", "v"))).unwrap();
     assert_eq!(stored.outcome, Outcome::Stored);
@@ -117,17 +118,17 @@ fn neighbours_stand_in_for_homes_beyond_a_cut() {
     cluster.heal();
     cluster.run_for(Duration::from_secs(5));
     for home in cluster.homes("any/k") {
-        assert!(cluster.held(home, "any/k").is_some(), "{home} was brought it");
+        assert!(cluster.held(home, "any/k").is_some(), "the write was replayed to n{home}");
     }
 }
 
-/// Records that were kept for homes and went from one region into another.
+/// Returns the number of hinted records that were replayed across regions.
 fn brought_abroad(cluster: &Cluster) -> usize {
     let kept = |(kind, from, to): &&(Kind, u32, u32)| *kind == Kind::Hint(HintKind::Bring) && from % 3 != to % 3;
     cluster.ways.iter().filter(kept).count()
 }
 
-/// Region a misses so many writes, made by a node of b.
+/// Performs `writes` writes in region b while region a is isolated.
 fn missed_in_a(cluster: &mut Cluster, writes: usize) -> Vec<String> {
     cut_off_a(cluster);
     let keys: Vec<String> = (0..writes).map(|number| format!("k{number}")).collect();
@@ -150,7 +151,7 @@ fn what_a_whole_region_has_missed_crosses_the_sea_once() {
     cluster.heal();
     cluster.run_for(Duration::from_secs(10));
     assert!(is_whole(&cluster, &keys));
-    // Each of three homes had one of its own before: 180.
+    // Replaying to each of the three replicas separately would take 180.
     assert_eq!(brought_abroad(&cluster), 60);
 }
 
@@ -159,14 +160,14 @@ fn whoever_a_neighbour_does_not_reach_keeps_his_own_note() {
     let mut cluster = Cluster::in_regions();
     let keys = missed_in_a(&mut cluster, 60);
     cluster.heal();
-    // Two of them do not hear each other.
+    // Partition n4 from the rest of its region.
     cluster.cut(&[4], &[1, 7]);
     cluster.run_for(Duration::from_secs(10));
     assert!(is_whole(&cluster, &keys));
     assert!((61..=120).contains(&brought_abroad(&cluster)), "{}", brought_abroad(&cluster));
 }
 
-/// Nothing but notes brings homes what they lack.
+/// Disables anti-entropy, so that only hints repair replicas.
 fn without_comparing(cluster: &mut Cluster) {
     cluster.lost_kind = Some(Kind::Repair(RepairKind::Compare).name());
 }
@@ -180,7 +181,7 @@ fn a_home_that_takes_nothing_in_does_not_hold_up_its_region() {
     cluster.heal();
     cluster.run_for(Duration::from_secs(6));
     for home in [4, 7] {
-        assert!(keys.iter().all(|k| cluster.held(home, k).is_some()), "n{home} waits for nobody");
+        assert!(keys.iter().all(|k| cluster.held(home, k).is_some()), "n{home} must not wait for the stalled replica");
     }
     cluster.hosts.get_mut(&1).unwrap().holds_back = false;
     cluster.release_storage(1);
@@ -198,9 +199,11 @@ fn what_a_home_misses_while_another_one_hands_on_is_brought_as_well() {
     while brought_abroad(&cluster) == 0 {
         cluster.run_for(Duration::from_millis(10));
     }
-    // What was handed on is not on the disk of its home when that one misses the next write.
+    // The forwarded record is not yet durable on its target when that replica misses the next write.
     let keeper = cluster.ids().into_iter().find(|id| !cluster.hosts[id].node.hints().is_empty()).unwrap();
-    let Some(Record::Stamped(old)) = cluster.held(keeper, k).cloned() else { panic!("one write") };
+    let Some(Record::Stamped(old)) = cluster.held(keeper, k).cloned() else {
+        panic!("expected a last-write-wins record")
+    };
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     repair(&mut cluster, keeper, k, version, "newer");
     cluster.say(5, keeper, Body::Hint(HintMessage::Keep { key: key(k), homes: vec![NodeId(4), NodeId(7)] }));

@@ -1,4 +1,4 @@
-//! What an answer tells of the copies behind it, and what each copy tells of itself.
+//! Tests the replica information in replies, and reads of a node's own replica.
 
 use crate::harness::{Cluster, get, value};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
@@ -34,7 +34,7 @@ fn each_copy_tells_of_itself_whatever_is_promised_of_its_key() {
         assert!(behind.version < written && behind.via == [NodeId(3)]);
         let current = cluster.answer(2, of_own_copy(k)).unwrap();
         assert_eq!((value(&current), current.version), ("new".to_owned(), written));
-        // Nobody was brought anything by being looked at.
+        // Reading a single replica triggers no repair.
         cluster.heal();
         assert_eq!(value(&cluster.answer(3, of_own_copy(k)).unwrap()), "old");
     }

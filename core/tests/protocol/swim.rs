@@ -1,4 +1,4 @@
-//! How nodes find out who is there, told as stories.
+//! SWIM failure detection tests.
 
 use crate::harness::Cluster;
 use quorate_core::io::effect::{MembershipNotice, Notice};
@@ -12,7 +12,7 @@ fn cluster(n: u32) -> Cluster {
     Cluster::with(n, Config { election_timeout: Duration::ZERO, ..Config::default() })
 }
 
-/// What a node has found out about another since it was asked last.
+/// Takes all notices of node `observer`, and returns its membership notices about `subject`.
 fn found(cluster: &mut Cluster, by: u32, of: u32) -> Vec<MembershipNotice> {
     let notices = std::mem::take(&mut cluster.hosts.get_mut(&by).unwrap().notices);
     let of = NodeId(of);

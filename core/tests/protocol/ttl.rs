@@ -1,4 +1,4 @@
-//! Values that end by themselves.
+//! Tests of value expiry (TTL).
 
 use crate::harness::{Cluster, expire, lasting, put};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
@@ -9,11 +9,11 @@ const TEN: Duration = Duration::from_secs(10);
 
 fn text(answer: &ClientResponse) -> Option<String> {
     let Outcome::Values(values) = &answer.outcome else { return None };
-    assert!(values.more.is_empty(), "one value: {answer:?}");
+    assert!(values.more.is_empty(), "expected a single value: {answer:?}");
     Some(String::from_utf8(values.first.to_vec()).unwrap())
 }
 
-/// A value that lasts ten seconds, put by the first node.
+/// Writes a value with a TTL of ten seconds through node 1.
 fn with_ten_seconds(cluster: &mut Cluster, k: &str) {
     let stored = cluster.answer(1, lasting(put(k, "a"), Lifetime::For(TEN))).unwrap();
     assert_eq!(stored.outcome, Outcome::Stored);
@@ -34,9 +34,12 @@ fn a_value_is_there_until_its_end_and_its_homes_take_it_away_later() {
         }
         let homes = cluster.homes(k);
         let has_value = |cluster: &Cluster, id: u32| !cluster.held(id, k).unwrap().is_deleted();
-        assert!(homes.iter().all(|&id| has_value(&cluster, id)), "a clock that is behind may call it fresh");
+        assert!(
+            homes.iter().all(|&id| has_value(&cluster, id)),
+            "replicas keep the value while a slow clock could still consider it live"
+        );
         cluster.run_for(Duration::from_secs(10));
-        assert!(!homes.iter().any(|&id| has_value(&cluster, id)), "nobody needs it any more");
+        assert!(!homes.iter().any(|&id| has_value(&cluster, id)), "replicas remove the value after the grace period");
     }
 }
 
@@ -46,7 +49,7 @@ fn a_new_end_makes_no_new_version_and_takes_nothing_from_a_new_value() {
     let first = cluster.put(1, "k", "a");
     let said = cluster.answer(2, expire("k", Some(TEN))).unwrap();
     assert_eq!((said.outcome, said.version), (Outcome::Stored, first.version));
-    // Between what the homes tell and what they are told, somebody else writes.
+    // Another client writes between the read phase and the write phase of the TTL change.
     let homes = cluster.homes("k");
     let asking = cluster.ask(homes[0], expire("k", Some(Duration::from_millis(5))));
     cluster.deliver_between(homes[0], homes[1]);
@@ -67,7 +70,11 @@ fn an_end_can_be_taken_back_and_a_new_value_can_keep_it() {
         let mut cluster = Cluster::new(5);
         with_ten_seconds(&mut cluster, k);
         assert_eq!(cluster.answer(2, expire(k, None)).unwrap().outcome, Outcome::Stored);
-        assert_eq!(cluster.answer(3, expire(k, None)).unwrap().outcome, Outcome::Missing, "it does not end any more");
+        assert_eq!(
+            cluster.answer(3, expire(k, None)).unwrap().outcome,
+            Outcome::Missing,
+            "the value has no TTL left to remove"
+        );
         cluster.run_for(TEN + TEN);
         assert_eq!(text(&cluster.get(3, k)).as_deref(), Some("a"));
         assert_eq!(cluster.answer(2, expire("other", Some(TEN))).unwrap().outcome, Outcome::Missing);
@@ -107,7 +114,7 @@ fn a_wall_that_nobody_else_agrees_with_takes_nothing_away() {
     with_ten_seconds(&mut cluster, "k");
     let (homes, hour) = (cluster.homes("k"), 3_600_000_000);
     cluster.set_walls(&homes[..1], hour);
-    // All others have taken it away by then.
+    // By then, all other replicas have removed the value.
     cluster.run_for(Duration::from_secs(1));
     let is_there = |cluster: &Cluster, id: u32| !cluster.held(id, "k").unwrap().is_deleted();
     assert!(is_there(&cluster, homes[0]) && !is_there(&cluster, homes[1]));

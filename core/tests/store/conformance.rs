@@ -1,8 +1,9 @@
-//! One story for every store there is: what is asked of it, and what a plain model says must come of it.
+//! Model-based conformance suite for all store implementations.
 //!
-//! A store conforms if nobody can tell it from the model: steps do the same to rows, reads and scans see exactly what had
-//! ended when they were asked for, and after a crash what had ended is there, with a prefix of what had not. The file
-//! stands in the core's tests and is taken in by path wherever a store is at home, so that all tell the same story.
+//! A store conforms if it is indistinguishable from a simple model. Steps have the same effect on rows. Reads and scans
+//! see exactly the writes that had completed when they were submitted. After a crash, all completed writes survive,
+//! along with a prefix of the pending ones. Every crate that implements a store includes this file by path, so all run
+//! the same tests.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -16,20 +17,20 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A store under test.
 pub(crate) trait Subject {
-    /// Asks for an operation; what ends at once is returned.
+    /// Submits an operation, and returns its outcome if it completes immediately.
     fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome>;
-    /// Lets everything that was asked for end, and returns the ends in order.
+    /// Completes all pending operations and returns their outcomes in order.
     fn settle(&mut self) -> Vec<(u64, StoreOutcome)>;
-    /// The process dies and starts again; `chance` decides what survives of what has not ended. False where nothing
-    /// outlives the process: then nothing has happened.
+    /// Crashes and restarts the process. `seed` determines which pending operations survive. A store without
+    /// persistence does nothing and returns `false`.
     fn crash(&mut self, chance: u64) -> bool;
-    /// Writes the tree out, or begins to.
+    /// Flushes the tree, or starts a flush.
     fn flush(&mut self);
-    /// How many keys have a value, as far as changes have ended.
+    /// Returns the number of keys that have a value, counting only completed writes.
     fn keys(&self) -> u64;
 }
 
-/// What rows must be, said as plainly as possible.
+/// The reference model: the expected rows in a plain map.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Model(BTreeMap<(RowRange, Vec<u8>), RowValue>);
 
@@ -38,11 +39,11 @@ impl Model {
         steps.iter().map(|step| self.step(step)).collect()
     }
 
-    /// What ends is listed, by nobody: these rows follow from the data, and are not held here.
+    /// Returns the expiry index. The model derives it from the data rows instead of storing it.
     fn listed(&self) -> Self {
         let data = self.0.iter().filter(|((range, _), _)| range.kind == RowKind::Data);
         let listed = data.filter_map(|((range, key), value)| {
-            let ends = value.record().expect("a record").ends()?.as_ticks();
+            let ends = value.record().expect("the row holds a record").ends()?.as_ticks();
             let range = RowRange { kind: RowKind::Expiry, ..*range };
             Some(((range, [&ends.to_be_bytes()[..], key].concat()), RowValue::Bytes(Bytes::new())))
         });
@@ -53,7 +54,7 @@ impl Model {
         let name = |row: &Row| (row.range, row.key.to_vec());
         match step {
             Step::Merge { row, record } => {
-                let held = self.0.get(&name(row)).map(|value| value.record().expect("a record").clone());
+                let held = self.0.get(&name(row)).map(|value| value.record().expect("the row holds a record").clone());
                 let old = held.as_ref().map_or(Summary::ABSENT, Record::summary);
                 let kept = held.filter(|held| held.summary().newest() >= record.summary().newest());
                 let kept = kept.unwrap_or(record.clone());
@@ -62,12 +63,12 @@ impl Model {
                 Done::Merged { old, new }
             }
             Step::Mint { row, put } => {
-                let held = self.0.get(&name(row)).map(|value| value.record().expect("a record").clone());
+                let held = self.0.get(&name(row)).map(|value| value.record().expect("the row holds a record").clone());
                 let held = held.map(|held| match held {
                     Record::Siblings(siblings) => *siblings,
-                    Record::Stamped(_) => panic!("keys are of one kind"),
+                    Record::Stamped(_) => panic!("a key has only one kind of record"),
                 });
-                let minted = Siblings::mint(held, put).expect("numbers rise");
+                let minted = Siblings::mint(held, put).expect("sequence numbers increase");
                 if minted.seen.is_some() {
                     self.0.insert(name(row), RowValue::Record(minted.record.clone().into()));
                 }
@@ -92,16 +93,16 @@ impl Model {
                 let (ended, after): (Vec<_>, Vec<_>) = listed.iter().partition(|(name, _)| ends(name) <= *by);
                 let mut next = after.first().map(|(name, _)| ends(name)).or(resume.map(|_| *by));
                 for (name, _) in &ended {
-                    let held = self.0.get_mut(&(*range, name[8..].to_vec())).expect("it is listed");
-                    let left = held.record().expect("a record").clone().without_ended(*by);
+                    let held = self.0.get_mut(&(*range, name[8..].to_vec())).expect("an indexed row exists");
+                    let left = held.record().expect("the row holds a record").clone().without_ended(*by);
                     next = next.into_iter().chain(left.ends()).min();
                     *held = RowValue::Record(left);
                 }
                 Done::Expired { records: ended.len() as u32, next }
             }
-            // What is drawn has no chains: see `updates.rs`.
-            Step::Settle { .. } => unreachable!("nobody has asked for it"),
-            // Nothing is lost.
+            // Generated steps contain no chain updates: see `updates.rs`.
+            Step::Settle { .. } => unreachable!("Settle steps are not generated"),
+            // The model never loses rows.
             Step::WriteOff(_) => Done::Written,
             Step::Fact(fact) => {
                 self.0.insert(name(&fact.row()), RowValue::Bytes(fact.encode()));
@@ -117,7 +118,7 @@ impl Model {
         self.0.iter().filter(has_value).count() as u64
     }
 
-    /// The first row in which it differs from another model: what is here, and what is there.
+    /// Returns the first row that differs from `other`, with both values.
     fn difference(&self, other: &Self) -> Option<(RowRange, Bytes, Option<RowValue>, Option<RowValue>)> {
         let names = self.0.keys().chain(other.0.keys());
         let mut differing = names.filter(|name| self.0.get(*name) != other.0.get(*name));
@@ -151,19 +152,19 @@ impl Model {
     }
 }
 
-/// A store beside its model.
+/// Runs a store and the model side by side.
 pub(crate) struct Trial<S> {
     pub(crate) subject: S,
     model: Model,
     asked: u64,
-    /// Asked for and not ended: changes in order, and what scans must meet.
+    /// Pending writes in submission order. `scans` holds the expected results of pending scans.
     changes: VecDeque<(u64, Several<Step>)>,
     scans: BTreeMap<u64, Expected>,
-    /// What the scans that ended met, and what the change that ended last did.
+    /// The results of completed scans. `done` holds the results of the last completed write.
     scanned: Vec<Expected>,
     done: Vec<Done>,
     at_least: u64,
-    /// How large the pieces are in which everything is looked at.
+    /// The page size for scanning all rows.
     piece_bytes: u32,
 }
 
@@ -179,7 +180,7 @@ impl<S: Subject> Trial<S> {
         self.asked += 1;
         for (at, step) in std::iter::once(&mut steps.first).chain(&mut steps.more).enumerate() {
             if let Step::Mint { put, .. } = step {
-                // A home numbers its puts in the order in which it asks for them.
+                // A replica assigns sequence numbers in submission order.
                 put.version = version(self.asked * 8 + at as u64);
             }
         }
@@ -197,10 +198,15 @@ impl<S: Subject> Trial<S> {
         self.asked += 1;
         let value = self.model.get(&row);
         let found = self.subject.submit(self.asked, StoreOp::Read { row: row.clone() });
-        assert_eq!(found, Some(StoreOutcome::Found { value }), "{row:?} as of what has ended");
+        assert_eq!(
+            found,
+            Some(StoreOutcome::Found { value }),
+            "a read of {row:?} must reflect exactly the completed writes"
+        );
     }
 
-    /// Asks for a piece; what it must meet is decided now, whatever is asked for before it ends.
+    /// Submits a scan of one page. Its expected result is fixed now, regardless of writes submitted before it
+    /// completes.
     pub(crate) fn scan(&mut self, range: RowRange, after: Option<Bytes>, bytes_max: u32) {
         self.asked += 1;
         self.scans.insert(self.asked, self.model.scan(range, after.as_ref(), bytes_max));
@@ -213,37 +219,44 @@ impl<S: Subject> Trial<S> {
         for (number, outcome) in self.subject.settle() {
             self.ended(number, outcome);
         }
-        assert!(self.changes.is_empty() && self.scans.is_empty(), "everything ends");
+        assert!(self.changes.is_empty() && self.scans.is_empty(), "all operations complete");
     }
 
-    /// Keys are counted by what each change did, and not by looking at all of them.
+    /// Checks the key count, which a store maintains incrementally and not by scanning.
     fn count(&self) {
-        assert_eq!(self.subject.keys(), self.model.keys(), "keys that have a value");
+        assert_eq!(self.subject.keys(), self.model.keys(), "number of keys that have a value");
     }
 
     fn ended(&mut self, number: u64, outcome: StoreOutcome) {
         match outcome {
             StoreOutcome::Applied { done, .. } => {
-                let (asked, steps) = self.changes.pop_front().expect("a change was asked for");
-                assert_eq!(asked, number, "changes end in the order in which they were asked for");
+                let (asked, steps) = self.changes.pop_front().expect("a write is pending");
+                assert_eq!(asked, number, "writes complete in submission order");
                 let expected = self.model.carry_out(&steps);
                 self.done = done.iter().cloned().collect();
                 assert_eq!(self.done, expected, "{steps:?}");
             }
             StoreOutcome::Scanned { rows, resume, at } => {
-                let expected = self.scans.remove(&number).expect("a scan was asked for");
+                let expected = self.scans.remove(&number).expect("a scan is pending");
                 let differing = rows.iter().zip(&expected.0).find(|(met, expected)| met != expected);
-                assert_eq!(differing, None, "a scan meets what had ended when it was asked for");
-                assert_eq!((rows.len(), &resume), (expected.0.len(), &expected.1), "and nothing else");
-                assert!(at.0 >= self.at_least, "positions never go back");
+                assert_eq!(differing, None, "a scan sees the writes that had completed when it was submitted");
+                assert_eq!(
+                    (rows.len(), &resume),
+                    (expected.0.len(), &expected.1),
+                    "a scan returns the expected number of rows and resume key"
+                );
+                assert!(at.0 >= self.at_least, "log positions never decrease");
                 self.at_least = at.0;
                 self.scanned.push((rows, resume));
             }
-            StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => panic!("{number} ends as {outcome:?}"),
+            StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => {
+                panic!("operation {number} has unexpected outcome {outcome:?}")
+            }
         }
     }
 
-    /// A crash: what had ended is there, and of what had not a prefix, each operation whole.
+    /// Crashes the store. Checks that all completed operations survive, along with a prefix of the pending ones, each
+    /// atomically.
     pub(crate) fn crash(&mut self, chance: u64) {
         if !self.subject.crash(chance) {
             return;
@@ -251,18 +264,20 @@ impl<S: Subject> Trial<S> {
         self.scans.clear();
         let mut possible = vec![self.model.clone()];
         for (_, steps) in std::mem::take(&mut self.changes) {
-            let mut next = possible.last().expect("at least one").clone();
+            let mut next = possible.last().expect("the list is not empty").clone();
             next.carry_out(&steps);
             possible.push(next);
         }
         let found = self.all();
         let difference = found.difference(&possible[0]);
         let survived = possible.into_iter().find(|model| *model == found);
-        // Shown as it differs from what had ended: a store may hold a hundred thousand rows.
-        self.model = survived.unwrap_or_else(|| panic!("no prefix of what was asked for leaves {difference:?}"));
+        // Show only the first difference from the completed state, since a store may hold 100,000 rows.
+        self.model = survived.unwrap_or_else(|| {
+            panic!("the recovered state matches no prefix of the pending operations; first difference: {difference:?}")
+        });
     }
 
-    /// Every row, by scanning every range that rows are put in here.
+    /// Returns all rows, by scanning every range that these tests write to.
     fn all(&mut self) -> Model {
         let (mut found, mut listed) = (Model::default(), Model::default());
         for range in ranges() {
@@ -272,7 +287,9 @@ impl<S: Subject> Trial<S> {
                 let op = StoreOp::Scan { range, after, bytes_max: self.piece_bytes };
                 let ended = self.subject.submit(self.asked, op);
                 let ended = ended.or_else(|| self.subject.settle().into_iter().map(|(_, outcome)| outcome).next());
-                let Some(StoreOutcome::Scanned { rows, resume, .. }) = ended else { panic!("ends as {ended:?}") };
+                let Some(StoreOutcome::Scanned { rows, resume, .. }) = ended else {
+                    panic!("unexpected scan outcome {ended:?}")
+                };
                 let met = if range.kind == RowKind::Expiry { &mut listed } else { &mut found };
                 met.0.extend(rows.into_iter().map(|(key, value)| ((range, key.to_vec()), value)));
                 after = resume;
@@ -281,7 +298,7 @@ impl<S: Subject> Trial<S> {
                 }
             }
         }
-        assert_eq!(listed.difference(&found.listed()), None, "what ends is listed");
+        assert_eq!(listed.difference(&found.listed()), None, "the expiry index matches the data");
         found
     }
 }
@@ -307,7 +324,7 @@ pub(crate) fn record(ticks: u64, value: Option<Bytes>) -> Record {
     Record::stamped(version(ticks), value.map_or(Content::Tombstone, Content::Value))
 }
 
-/// One turn of a story.
+/// One action of a generated test case.
 #[derive(Clone, Debug)]
 pub(crate) enum Turn {
     Change(Vec<Step>),
@@ -316,7 +333,7 @@ pub(crate) enum Turn {
         range: RowRange,
         bytes_max: u32,
     },
-    /// A whole range is deleted in pieces, and a row put before where each ended: it must stay.
+    /// Deletes a whole range page by page. After each page it writes a row before the resume key, which must survive.
     Clear {
         range: RowRange,
         bytes_max: u32,
@@ -335,14 +352,14 @@ fn value() -> impl Strategy<Value = Bytes> {
     (any::<u8>(), 0usize..60).prop_map(|(byte, length)| vec![byte; length].into())
 }
 
-/// Steps on rows of one partition.
+/// Generates steps on the rows of one partition.
 fn step(group: u8, partition: u16) -> impl Strategy<Value = Step> {
     let records = prop_oneof![4 => Just(RowKind::Data), 1 => Just(RowKind::Hint)];
     let any = prop_oneof![4 => Just(RowKind::Data), 1 => Just(RowKind::Session), 1 => Just(RowKind::Hint)];
     let row = move |kind| place(kind, group, partition);
     prop_oneof![
         6 => (records, key(), 1u64..9).prop_map(move |(kind, key, ticks)| {
-            // One version names one write: the value follows from the version.
+            // A version identifies one write, so derive the value from the version.
             let value = (ticks % 3 > 0).then(|| Bytes::from(vec![ticks as u8; ticks as usize * 9]));
             let ends = (ticks % 4 == 1).then(|| version(20 + ticks % 3).hlc);
             let expiry = ends.map(|ends| Expiry { said: version(ticks).hlc, ends: Some(ends) });
@@ -352,7 +369,7 @@ fn step(group: u8, partition: u16) -> impl Strategy<Value = Step> {
             let content = value.map_or(Content::Tombstone, Content::Value);
             let (seen, ends) = (Summary::of_event(version(seen + 1)), ends.map(|ends| version(ends).hlc));
             let put = Put { version: Version::ABSENT, content, ends, seen, values_max: 2, bytes_max: 200, is_alone: false };
-            // Keys that no record of another kind is merged into.
+            // Use keys that never receive a record of another kind.
             let key = Bytes::from_static([&b"siblings"[..], b"sibs"][key]);
             Step::Mint { row: row(RowKind::Data).row(key), put: Box::new(put) }
         }),
@@ -395,12 +412,12 @@ pub(crate) fn story() -> impl Strategy<Value = Vec<Turn>> {
     proptest::collection::vec(turn, 1..60)
 }
 
-/// Tells a store one story.
+/// Runs a sequence of actions against a store and checks it against the model.
 pub(crate) fn tell<S: Subject>(subject: S, turns: Vec<Turn>) {
     let mut trial = Trial::of(subject);
     for turn in turns {
         match turn {
-            Turn::Change(steps) => trial.change(Several::of(steps).expect("at least one")),
+            Turn::Change(steps) => trial.change(Several::of(steps).expect("the list is not empty")),
             Turn::Read(row) => trial.read(row),
             Turn::Scan { range, bytes_max } => trial.scan(range, None, bytes_max),
             Turn::Clear { range, bytes_max } => clear(&mut trial, range, bytes_max),
@@ -416,7 +433,7 @@ pub(crate) fn tell<S: Subject>(subject: S, turns: Vec<Turn>) {
     trial.crash(0);
     trial.count();
     let found = trial.all();
-    assert_eq!(found.difference(&trial.model), None, "in the end");
+    assert_eq!(found.difference(&trial.model), None, "the final state matches the model");
 }
 
 fn clear<S: Subject>(trial: &mut Trial<S>, range: RowRange, bytes_max: u32) {
@@ -425,7 +442,9 @@ fn clear<S: Subject>(trial: &mut Trial<S>, range: RowRange, bytes_max: u32) {
     loop {
         trial.step(Step::DeleteRange { range, after: after.clone(), bytes_max });
         trial.settle();
-        let Some(Done::Cleared { resume }) = trial.done.pop() else { panic!("a range deletion says where it ended") };
+        let Some(Done::Cleared { resume }) = trial.done.pop() else {
+            panic!("a range deletion returns its resume key")
+        };
         after = resume;
         if after.is_none() {
             return;
@@ -435,10 +454,11 @@ fn clear<S: Subject>(trial: &mut Trial<S>, range: RowRange, bytes_max: u32) {
     }
 }
 
-/// A partition of many records is scanned in bounded pieces while writes go on, and the process dies between two pieces.
+/// Scans a large partition in bounded pages, with concurrent writes and with crashes between pages.
 ///
-/// Each record that was there throughout is met exactly once, at a version it had meanwhile, and nothing else is met; and
-/// each piece is as of the moment when it was asked for, although writes are asked for before it ends.
+/// Every record that existed throughout must be returned exactly once, at a version it had during the scan, and no
+/// record may be invented. Each page must be a snapshot of the time it was submitted, although writes are submitted
+/// before it completes.
 pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S {
     const BYTES_MAX: u32 = 64 << 10;
     let mut trial = Trial { piece_bytes: 1 << 20, ..Trial::of(subject) };
@@ -451,7 +471,7 @@ pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S
     for neighbour in [place(RowKind::Data, 0, 0), place(RowKind::Data, 0, 2), place(RowKind::Hint, 0, 1)] {
         trial.step(Step::Merge { row: neighbour.row(name(5)), record: record(1, None) });
     }
-    // Every other number, so that there is room between them.
+    // Use even numbers, so that keys can be inserted between them.
     for number in 0..records {
         trial.step(put(2 * number, 1));
         if number % 1_000 == 999 {
@@ -460,7 +480,7 @@ pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S
     }
     trial.settle();
     trial.subject.flush();
-    // Versions that a record has had since the scan began; whether it was there throughout.
+    // For each key, its versions since the scan began, and whether it existed throughout.
     let mut had: BTreeMap<Bytes, (Vec<u64>, bool)> =
         (0..records).map(|number| (name(2 * number), (vec![1], true))).collect();
     let (mut random, mut ticks, mut pieces) = (7u64, 1, 0);
@@ -474,7 +494,7 @@ pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S
             ticks += 1;
             let entry = had.entry(name(number)).or_insert((Vec::new(), false));
             match turn % 8 {
-                // Every eighth is taken away, and may come again.
+                // Every eighth write is a deletion. The key may be written again later.
                 0 => {
                     entry.1 = false;
                     trial.step(Step::Delete { row: range.row(name(number)) });
@@ -486,7 +506,7 @@ pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S
             }
         }
         trial.settle();
-        let (rows, resume) = trial.scanned.pop().expect("a piece was asked for");
+        let (rows, resume) = trial.scanned.pop().expect("a scan has completed");
         met.extend(rows);
         pieces += 1;
         match pieces % 16 {
@@ -499,15 +519,18 @@ pub(crate) fn scan_while_writes_go_on<S: Subject>(subject: S, records: u64) -> S
             break;
         }
     }
-    assert!(pieces > 20, "{pieces} pieces");
-    assert!(met.is_sorted_by(|(a, _), (b, _)| a < b), "in order, and nothing twice");
+    assert!(pieces > 20, "only {pieces} pages");
+    assert!(met.is_sorted_by(|(a, _), (b, _)| a < b), "keys are in order and not repeated");
     for (key, value) in &met {
-        let version = value.record().expect("a record").summary().newest().hlc.as_ticks();
-        let (versions, _) = had.get(key).unwrap_or_else(|| panic!("{key:?} was never there"));
-        assert!(versions.contains(&version), "{key:?} is met at {version}, but had {versions:?}");
+        let version = value.record().expect("the row holds a record").summary().newest().hlc.as_ticks();
+        let (versions, _) = had.get(key).unwrap_or_else(|| panic!("{key:?} was returned but never written"));
+        assert!(
+            versions.contains(&version),
+            "{key:?} was returned at version {version}, but had only versions {versions:?}"
+        );
     }
     let met: BTreeMap<_, _> = met.into_iter().collect();
     let missed = had.iter().find(|(key, (_, throughout))| *throughout && !met.contains_key(*key));
-    assert!(missed.is_none(), "{missed:?} was there throughout");
+    assert!(missed.is_none(), "{missed:?} existed throughout but was not returned");
     trial.subject
 }

@@ -1,4 +1,4 @@
-//! Stores in memory against the model, and the model's story against stores that are broken on purpose.
+//! Runs the conformance suite on in-memory stores, and checks that it detects deliberately broken ones.
 
 mod conformance;
 mod updates;
@@ -12,7 +12,7 @@ use quorate_core::types::non_empty::Several;
 use quorate_core::types::row::RowKind;
 use std::collections::VecDeque;
 
-/// Every operation ends at once, and nothing outlives the process.
+/// A store without persistence, whose operations complete immediately.
 #[derive(Default)]
 struct Instant(MapTree);
 
@@ -32,7 +32,7 @@ impl Subject for Instant {
     }
 }
 
-/// What is wrong with a store.
+/// A bug injected into a store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
     None,
@@ -44,7 +44,7 @@ enum Bug {
     DeletedKeysAreCounted,
 }
 
-/// Changes wait for a log that is a queue; a crash leaves as many of them as chance says.
+/// A store whose writes wait in a queue that stands for the log. A crash keeps a random prefix of them.
 struct Queued {
     bug: Bug,
     tree: MapTree,
@@ -151,7 +151,7 @@ fn the_story_finds_what_is_wrong_with_a_store() {
             tell(Queued::with(bug), turns);
             Ok(())
         });
-        assert!(matches!(found, Err(TestError::Fail(..))), "{bug:?} goes unseen");
+        assert!(matches!(found, Err(TestError::Fail(..))), "{bug:?} was not detected");
     }
 }
 
@@ -165,6 +165,6 @@ fn a_large_partition_is_scanned_while_writes_go_on() {
 fn a_scan_that_skips_or_looks_back_is_seen_in_a_large_partition() {
     for bug in [Bug::ScanSkipsTheLastKeyOfAPiece, Bug::ScanReadsAnOlderCut] {
         let told = std::panic::catch_unwind(|| scan_while_writes_go_on(Queued::with(bug), 20_000));
-        assert!(told.is_err(), "{bug:?} goes unseen");
+        assert!(told.is_err(), "{bug:?} was not detected");
     }
 }

@@ -1,4 +1,4 @@
-//! Updates of a chain and how they come to stand among the data.
+//! Tests how committed chain updates are applied to the data rows.
 
 use quorate_core::io::storage_op::{Done, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::MapTree;
@@ -53,15 +53,15 @@ fn updates_leave_the_last_write_of_each_key_and_stubs() {
     let mut tree = MapTree::default();
     let all = [update(1, "a", Some("1")), update(2, "b", Some("2")), update(3, "a", Some("3")), update(4, "b", None)];
     all.iter().for_each(|update| write(&mut tree, update));
-    assert_eq!((held(&tree, "a"), tree.keys()), (None, 0), "nobody reads what is not committed");
-    let StoreOutcome::Applied { done, .. } = settle(&mut tree, 0, 2) else { panic!("they are there") };
+    assert_eq!((held(&tree, "a"), tree.keys()), (None, 0), "uncommitted updates are not visible");
+    let StoreOutcome::Applied { done, .. } = settle(&mut tree, 0, 2) else { panic!("both updates are stored") };
     assert_eq!(done, Several::one(Done::Written));
     assert_eq!((held(&tree, "a"), tree.keys()), (Some("1.n2.i7.4".to_owned()), 2));
-    assert_eq!(stub(&tree, 3).unwrap().content, all[2].content, "it stands as it was written");
+    assert_eq!(stub(&tree, 3).unwrap().content, all[2].content, "an uncommitted update is unchanged");
     settle(&mut tree, 2, 4);
     assert_eq!((held(&tree, "a"), held(&tree, "b")), (Some("3.n2.i7.4".to_owned()), Some("2.n2.i7.4".to_owned())));
-    assert_eq!(stub(&tree, 4), Some(all[3].clone()), "what came of the request is known");
-    assert_eq!(stub(&tree, 1), Some(all[0].clone()), "it is short");
+    assert_eq!(stub(&tree, 4), Some(all[3].clone()), "the request's outcome is retained");
+    assert_eq!(stub(&tree, 1), Some(all[0].clone()), "a short update keeps its content");
     let long = Update { content: Some(Content::Value(vec![7; 300].into())), ..update(5, "a", Some("5")) };
     write(&mut tree, &long);
     settle(&mut tree, 4, 5);

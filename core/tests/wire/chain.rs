@@ -1,4 +1,4 @@
-//! What the members of a chain say to each other, drawn and by example.
+//! Proptest strategies and fixed examples for chain replication messages.
 
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
@@ -32,13 +32,13 @@ fn named() -> impl Strategy<Value = Named> {
         sequence,
     })
 }
-/// What is remembered of the client of an update.
+/// Returns the deduplication state of the update's client.
 fn remembered(update: &Update) -> Vec<(ClientId, Results)> {
     let changes = Clients::default().after([update].into_iter(), &mut Default::default());
     changes.into_iter().filter_map(|(client, results)| Some((client, results?))).collect()
 }
 
-/// Any of them, with keys, contents and versions as all messages have them.
+/// Generates any chain message, using the shared strategies for keys, contents and versions.
 pub(crate) fn message(
     key: BoxedStrategy<Key>,
     content: BoxedStrategy<Content>,
@@ -71,7 +71,7 @@ pub(crate) fn message(
         Just(ChainAnswer::Elsewhere),
         Just(ChainAnswer::Unknown),
     ];
-    let placed = version.clone().prop_filter("updates are counted from 1", |version| version.hlc > Hlc::ZERO);
+    let placed = version.clone().prop_filter("update positions start at 1", |version| version.hlc > Hlc::ZERO);
     let update = (placed, request(), perhaps(named()), key.clone(), perhaps(content.clone()), any::<bool>())
         .prop_map(|(version, once, named, key, content, is_met)| Update { version, once, named, key, content, is_met })
         .boxed();
@@ -108,7 +108,7 @@ pub(crate) fn message(
     ]
 }
 
-/// One message of every kind.
+/// Returns one message of every kind.
 pub(crate) fn examples(key: &Key, version: Version, request: RequestId) -> Vec<ChainMessage> {
     let of = ChainId { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9) };
     let value = || bytes::Bytes::from_static(b"value");

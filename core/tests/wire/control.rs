@@ -1,4 +1,4 @@
-//! What nodes say of the cluster itself, drawn and by example: who decides its changes, and who is there.
+//! Proptest strategies and fixed examples for Raft and SWIM messages.
 
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
@@ -152,7 +152,7 @@ pub(crate) fn membership() -> impl Strategy<Value = MembershipMessage> {
     ]
 }
 
-/// One message of every kind.
+/// Returns one message of every kind.
 pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     use ConfigLogMessage as Say;
     let (term, known, before) = (Term(4), Epoch(8), EntryId { term: Term(3), epoch: Epoch(8) });

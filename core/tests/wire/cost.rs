@@ -1,4 +1,4 @@
-//! What messages cost: allocations, and copies of values.
+//! Tests the allocations and value copies made by encoding and decoding.
 
 use crate::*;
 use quorate_core::io::wire::Encoded;
@@ -9,7 +9,7 @@ fn a_long_message_costs_one_buffer_and_only_once_it_has_begun_in_earnest() {
     let bytes = whole(&store_of(1 << 20, 0));
     let (mut decoder, mut input) = (decoder(), BytesMut::from(&bytes[..wire::FRAME_BYTES_MAX - 1]));
     let waiting = allocation_counter::measure(|| assert_eq!(decoder.next(&mut input), Ok(None)));
-    assert_eq!(waiting.bytes_max, 0, "a claim alone costs nothing");
+    assert_eq!(waiting.bytes_max, 0, "a declared length alone allocates nothing");
     let mut input = BytesMut::from(&bytes[..]);
     let gathered = allocation_counter::measure(|| assert!(decoder.next(&mut input).unwrap().is_some()));
     assert!(gathered.bytes_total < bytes.len() as u64 + 4096, "{} bytes", gathered.bytes_total);
@@ -25,7 +25,7 @@ fn a_short_message_is_written_with_one_allocation_and_read_without_a_copy() {
     else {
         unreachable!()
     };
-    // A buffer that nobody has shared yet pays for its counter once; a value that came from a connection has it.
+    // The first clone of a `Bytes` allocates its reference count. A value read from a connection already has one.
     let _shared = sent.clone();
     let mut encoded: Option<Encoded> = None;
     let writing = allocation_counter::measure(|| encoded = Some(wire::encode(CLUSTER, 0, &message)));
@@ -33,7 +33,7 @@ fn a_short_message_is_written_with_one_allocation_and_read_without_a_copy() {
     let encoded = encoded.unwrap();
     let chunks: Vec<_> = encoded.chunks().collect();
     assert_eq!(chunks.len(), 2);
-    assert_eq!(chunks[1].as_ptr(), sent.as_ptr(), "the value is the same buffer");
+    assert_eq!(chunks[1].as_ptr(), sent.as_ptr(), "the value's buffer is shared, not copied");
 
     let bytes = encoded.into_bytes();
     let (range, whole) = (bytes.as_ptr_range(), bytes.clone());
@@ -48,7 +48,10 @@ fn a_short_message_is_written_with_one_allocation_and_read_without_a_copy() {
     else {
         unreachable!()
     };
-    assert!(range.contains(&came.as_ptr()) && range.contains(&key.bytes().as_ptr()), "slices of what was read");
+    assert!(
+        range.contains(&came.as_ptr()) && range.contains(&key.bytes().as_ptr()),
+        "key and value are slices of the input"
+    );
 }
 
 #[test]

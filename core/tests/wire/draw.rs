@@ -1,4 +1,4 @@
-//! Draws messages of every kind, with lengths around every border.
+//! Proptest strategies for messages of every kind, with lengths around every boundary.
 
 use crate::{PAYLOAD_MAX, chain, control, value};
 use proptest::prelude::*;
@@ -115,7 +115,7 @@ fn need() -> impl Strategy<Value = Need> {
     let regional = (0..Regional::ALL.len()).prop_map(|at| Need::Regional(Regional::ALL[at]));
     prop_oneof![any::<u8>().prop_map(Need::Homes), regional]
 }
-/// The name of a write that a home may have minted: they count from 1.
+/// Generates a version whose dot a replica could have assigned: sequence numbers start at 1.
 fn minted() -> impl Strategy<Value = Version> {
     version().prop_map(|Version { hlc, dot }| Version { hlc, dot: Dot { sequence: dot.sequence.max(1), ..dot } })
 }
@@ -128,22 +128,22 @@ fn summary() -> impl Strategy<Value = Summary> {
     });
     let ending = (version(), expiry())
         .prop_map(|(version, expiry)| Record::stamped(version, Content::Tombstone).ending(expiry).summary());
-    prop_oneof![ending, events.prop_map(|summary| summary.expect("there is one"))]
+    prop_oneof![ending, events.prop_map(|summary| summary.expect("the list is not empty"))]
 }
 fn record() -> impl Strategy<Value = Record> {
     let siblings = proptest::collection::vec((minted(), content(), ends()), 1..4).prop_map(|writes| {
         let mint = |(version, content, ends)| {
             let put =
                 Put { version, content, ends, seen: Summary::ABSENT, values_max: 9, bytes_max: 0, is_alone: false };
-            Siblings::mint(None, &put).expect("it is the first").record.into()
+            Siblings::mint(None, &put).expect("the first put of a key is accepted").record.into()
         };
-        writes.into_iter().map(mint).reduce(Record::join).expect("there is one")
+        writes.into_iter().map(mint).reduce(Record::join).expect("the list is not empty")
     });
     let stamped = (version(), content(), expiry());
     let stamped = stamped.prop_map(|(version, content, expiry)| Record::stamped(version, content).ending(expiry));
     prop_oneof![3 => stamped, 1 => siblings]
 }
-/// When a value ends.
+/// Generates an optional expiry time.
 fn ends() -> impl Strategy<Value = Option<Hlc>> {
     proptest::option::weighted(0.2, (1..=Hlc::MAX.as_ticks()).prop_map(|ticks| Hlc::from_ticks(ticks).unwrap()))
 }

@@ -1,4 +1,4 @@
-//! The first frame of a connection.
+//! Tests of the connection handshake.
 
 use crate::refused::malformed;
 use crate::*;
@@ -74,7 +74,7 @@ fn what_does_not_fit_is_refused_by_name() {
     }
     let wrong = HelloError::WrongNode { called: NodeId(3), answered: NodeId(2) };
     assert_eq!(judge(hello, Some(NodeId(3))), Err(wrong));
-    assert_eq!(wrong.to_string(), "n2 answered where n3 was called: check the addresses");
+    assert_eq!(wrong.to_string(), "dialed node n3, but node n2 answered; check the configured addresses");
 }
 
 #[test]

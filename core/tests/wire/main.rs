@@ -1,4 +1,4 @@
-//! Messages as bytes: what goes in comes out, and what no peer of ours writes is refused by name.
+//! Wire format tests: every message round-trips, and invalid input is rejected with a specific error.
 
 mod chain;
 mod control;
@@ -30,7 +30,7 @@ const WITHIN: Duration = Duration::from_millis(800);
 const PAYLOAD_MAX: usize = 64 * 1024 - 40;
 const MESSAGE_MAX: usize = 16 * 1024 * 1024 + PAYLOAD_MAX;
 
-/// Bytes of which no two neighbouring parts are alike, so that a part out of place is seen.
+/// Returns a non-repeating byte pattern, so that a misplaced part is detected.
 fn value(bytes: usize, salt: u8) -> Bytes {
     (0..bytes).map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8 ^ salt).collect::<Vec<_>>().into()
 }
@@ -68,10 +68,12 @@ fn store(content: Content) -> Message {
         route: Route::Direct,
     }))
 }
-/// A write that is handed to another coordinator.
+/// Returns a store request with the given route.
 fn routed(way: Route) -> Message {
     let mut message = store(Content::Tombstone);
-    let Body::Replica(ReplicaRequest::Store { route, .. }) = &mut message.body else { unreachable!("it stores") };
+    let Body::Replica(ReplicaRequest::Store { route, .. }) = &mut message.body else {
+        unreachable!("the message is a store request")
+    };
     *route = way;
     message
 }
@@ -115,7 +117,7 @@ fn decode_all(decoder: &mut Decoder, input: &mut BytesMut) -> Result<Vec<Message
     Ok(messages)
 }
 
-/// One message of every kind.
+/// Returns one message of every kind.
 fn every_kind() -> Vec<Message> {
     let (round, within) = (round(), WITHIN);
     let identity = |identity| message(Body::Identity(identity));
@@ -193,7 +195,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The format is a promise between builds. If this fails, either the change is a mistake or the version must rise.
+/// The format is a contract between builds. If this test fails, revert the change or increase the version.
 #[test]
 fn the_bytes_of_every_kind_are_pinned() {
     let line = |message: Message| format!("{} {}\n", message.body.kind().name(), hex(&whole(&message)));
@@ -281,7 +283,7 @@ proptest! {
         let _anything_but_a_panic = Hello::take(&mut BytesMut::from(&bytes[..]));
     }
 
-    /// The checksum fits, so the damage reaches prost and the validation behind it.
+    /// The frame has a valid checksum, so the corruption reaches prost and field validation.
     #[test]
     fn a_damaged_meta_never_panics(at: prop::sample::Index, byte: u8, tail in 0usize..4) {
         for message in every_kind() {

@@ -1,10 +1,11 @@
-//! Frames built by hand from the table in `wire/frame.rs`, not by the code under test, so the table is checked too.
+//! Builds frames by hand from the documented header layout, independently of the code under test. This also checks the
+//! documentation.
 
 use crate::{CLUSTER, whole};
 use bytes::Bytes;
 use quorate_core::io::message::Message;
 
-/// A frame as the table in `wire/frame.rs` describes it; every field may lie.
+/// A frame in the documented layout. Any field may be set to an invalid value.
 #[derive(Clone)]
 pub(crate) struct Raw {
     pub(crate) magic: [u8; 4],
@@ -58,13 +59,13 @@ impl Raw {
     }
 }
 
-/// The meta of a message of one frame.
+/// Returns the meta of a single-frame message.
 pub(crate) fn meta_of(message: &Message) -> Vec<u8> {
     let bytes = whole(message);
     let meta_bytes = u32::from_le_bytes(bytes[24..28].try_into().unwrap()) as usize;
     bytes[40..40 + meta_bytes].to_vec()
 }
-/// A field of the meta: its tag and wire type, then what follows.
+/// Encodes a protobuf field: its tag and wire type, followed by `content`.
 pub(crate) fn field(tag: u8, wire_type: u8, content: &[u8]) -> Vec<u8> {
     [&[tag << 3 | wire_type], content].concat()
 }

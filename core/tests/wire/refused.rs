@@ -1,4 +1,4 @@
-//! What is refused, by which name, and at what price.
+//! Tests that invalid input is rejected with the right error and with bounded allocation.
 
 use crate::*;
 use quorate_core::io::wire::Fault;
@@ -15,7 +15,7 @@ fn every_flipped_bit_of_a_frame_is_seen() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         assert!(wire::decode_whole(CLUSTER, damaged.clone().freeze()).is_err(), "bit {bit}");
         assert!(decoder().next(&mut damaged).is_err(), "bit {bit}");
-        // Behind the header only the checksum can tell, and it must.
+        // From offset 36 on, only the checksum can detect the flip.
         if bit >= 36 * 8 {
             assert_eq!(decoder().next(&mut damaged), Err(FrameError::Checksum), "bit {bit}");
         }
@@ -93,15 +93,19 @@ fn what_is_not_a_frame_of_this_cluster_is_refused_by_name() {
         let allocated = allocation_counter::measure(|| decoded = Some(decoder.next(&mut input)));
         assert_eq!(decoded, Some(Err(expected)), "{case}");
         assert!(allocated.bytes_max < 1024, "{case}: {} bytes allocated", allocated.bytes_max);
-        assert_eq!(decoder.next(&mut BytesMut::from(&good().bytes()[..])), Err(expected), "{case}: the error is final");
+        assert_eq!(
+            decoder.next(&mut BytesMut::from(&good().bytes()[..])),
+            Err(expected),
+            "{case}: the error is permanent"
+        );
         assert!(!expected.to_string().is_empty());
     }
 }
 
-/// What is wrong, the kind, meta and tail of the frame, and what it is refused with.
+/// A test case: its name, the frame's kind, meta and tail, and the expected error.
 type Case<'a> = (&'a str, u8, Vec<u8>, &'a [u8], FrameError);
 
-/// The later of two values of a field counts, so a well-formed meta with a field behind it is that meta, changed.
+/// In protobuf the last value of a field wins, so appending a field to a valid meta overrides that field.
 #[test]
 fn a_field_that_no_peer_writes_is_refused_by_name() {
     let above_max = (Hlc::MAX.as_ticks() + 1).to_le_bytes();
@@ -156,8 +160,8 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
             malformed("meta", Unreadable),
         ),
         ("key of 2^64 - 1 bytes", 33, with(store_meta(), field(3, 2, &varint_max)), b"", malformed("meta", Unreadable)),
-        ("stamp 0", 33, with(store_meta(), field(5, 0, &[0])), b"", malformed("stamp", UnknownNumber)),
-        ("stamp 3", 33, with(store_meta(), field(5, 0, &[3])), b"", malformed("stamp", UnknownNumber)),
+        ("timestamp rule 0", 33, with(store_meta(), field(5, 0, &[0])), b"", malformed("stamp", UnknownNumber)),
+        ("timestamp rule 3", 33, with(store_meta(), field(5, 0, &[3])), b"", malformed("stamp", UnknownNumber)),
         ("no content", 33, with(store_meta(), field(7, 0, &[0])), b"", malformed("content", Absent)),
         ("value and tombstone", 33, with(value_meta(), field(7, 0, &[1])), b"abc", malformed("tombstone", Unexpected)),
         ("tombstone with tail", 33, store_meta(), b"abc", malformed("value", Unexpected)),
@@ -195,7 +199,7 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
             malformed("known", Absent),
         ),
         (
-            "no heard",
+            "missing log position",
             18,
             with(identity(IdentityRefusal::SeenTwice), field(4, 0, &[3])),
             b"",
@@ -240,11 +244,11 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
             malformed("partition", OutOfRange),
         ),
         (
-            "16 homes",
+            "16 replicas",
             24,
             with(newer.clone(), nested(2, &field(5, 2, &[0]).repeat(16))),
             b"",
-            malformed("config.homes", OutOfRange),
+            malformed("config.replicas", OutOfRange),
         ),
         (
             "no by_micros",
@@ -273,7 +277,7 @@ fn a_field_that_no_peer_writes_is_refused_by_name() {
         ("nothing to write", 64, with(forwarded_write, field(9, 0, &[0])), b"", malformed("content", Absent)),
         ("tag 0", 19, with(meta_of(&stranger()), vec![0, 0]), b"", malformed("meta", Unreadable)),
         ("wrong wire type", 19, with(meta_of(&stranger()), field(2, 1, &[0; 8])), b"", malformed("meta", Unreadable)),
-        ("cut short", 19, with(meta_of(&stranger()), field(2, 0, &[])), b"", malformed("meta", Unreadable)),
+        ("truncated field", 19, with(meta_of(&stranger()), field(2, 0, &[])), b"", malformed("meta", Unreadable)),
         (
             "varint without end",
             19,
@@ -326,11 +330,11 @@ fn a_frame_that_does_not_continue_its_stream_is_refused() {
     let broken = Err(FrameError::BrokenStream { stream: 4 });
     for (case, sent) in [
         ("a frame is missing", vec![&ours[0], &ours[2]]),
-        ("a frame comes twice", vec![&ours[0], &ours[1], &ours[1]]),
-        ("it begins anew", vec![&ours[0], &ours[0]]),
-        ("another message goes on", vec![&ours[0], &other[1]]),
-        ("a short message between", vec![&ours[0], &frames(4, &stranger())[0]]),
-        ("the beginning is missing", vec![&ours[1]]),
+        ("a frame is duplicated", vec![&ours[0], &ours[1], &ours[1]]),
+        ("the first frame is repeated", vec![&ours[0], &ours[0]]),
+        ("a frame of another message follows", vec![&ours[0], &other[1]]),
+        ("a single-frame message reuses the stream", vec![&ours[0], &frames(4, &stranger())[0]]),
+        ("the first frame is missing", vec![&ours[1]]),
     ] {
         let mut input = BytesMut::from(&sent.into_iter().flatten().copied().collect::<Vec<_>>()[..]);
         assert_eq!(decode_all(&mut decoder(), &mut input), broken, "{case}");

@@ -1,41 +1,44 @@
-//! Requests that ended badly, counted until the log tells of them: a line each would be most when it is needed least.
+//! Counters for failed, slow and otherwise problematic requests.
+//!
+//! The counts are logged periodically, because one line per request would flood the log when the node is already
+//! overloaded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A request that took longer than this was slow, in microseconds.
+/// Latency above which a request counts as slow, in microseconds.
 pub const SLOW_MICROS: u64 = 1_000_000;
-/// A key with so many values has writers who do not merge them.
+/// Sibling count at which a key is reported, because its writers are not merging siblings.
 pub const SIBLINGS_MANY: usize = 16;
 
-/// What was bad about it.
+/// The kind of problem that a request had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadEnd {
-    /// Too few homes answered.
+    /// Quorum not reached: too few replicas answered.
     Short,
-    /// It was refused, since too much waits already.
+    /// Rejected by load shedding because too much work was already queued.
     Shed,
-    /// It took longer than [`SLOW_MICROS`].
+    /// Took longer than [`SLOW_MICROS`].
     Slow,
-    /// It found [`SIBLINGS_MANY`] values or more.
+    /// Found at least [`SIBLINGS_MANY`] siblings.
     Crowded,
 }
 
 impl BadEnd {
-    /// All of them, in the order in which they are counted.
+    /// All kinds, in counter order.
     pub const ALL: [Self; 4] = [Self::Short, Self::Shed, Self::Slow, Self::Crowded];
 }
 
-/// The counts.
+/// One counter per [`FailureKind`].
 #[derive(Debug, Default)]
 pub struct BadEnds([AtomicU64; BadEnd::ALL.len()]);
 
 impl BadEnds {
-    /// One more.
+    /// Increments the counter for `kind`.
     pub fn count(&self, kind: BadEnd) {
         self.0[kind as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many there were since this was asked last.
+    /// Returns the count for `kind` since the previous call, and resets it.
     pub fn take(&self, kind: BadEnd) -> u64 {
         self.0[kind as usize].swap(0, Ordering::Relaxed)
     }

@@ -1,13 +1,13 @@
-//! Figures as people read them, the same wherever they are shown.
+//! Human-readable formatting of sizes, numbers and durations, shared by all commands.
 
 use std::time::Duration;
 
-/// `312 B`, `2.1 MiB`, `210 GiB`.
+/// Formats a size in binary units: `312 B`, `2.1 MiB`, `210 GiB`.
 pub fn size(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let (mut size, mut unit) = (bytes as f64, "B");
     for larger in units {
-        // What would be shown as 1024 of one unit is 1 of the next.
+        // A value that would round to 1024 is shown in the next larger unit.
         if size < 1_023.5 {
             break;
         }
@@ -16,7 +16,7 @@ pub fn size(bytes: u64) -> String {
     if size < 9.95 && unit != "B" { format!("{size:.1} {unit}") } else { format!("{size:.0} {unit}") }
 }
 
-/// `1,234,567`.
+/// Formats a number with thousands separators: `1,234,567`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
@@ -29,7 +29,7 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// `212 ms`, `9.8 s`, `3 m 20 s`: three figures are enough to read.
+/// Formats a duration with about three significant digits: `212 ms`, `9.8 s`, `3 m 20 s`.
 pub fn show(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     match nanos {
@@ -42,7 +42,7 @@ pub fn show(duration: Duration) -> String {
     }
 }
 
-/// A time as one says it: `41 s`, `3 min`, `2 h 5 min`, `4 d`.
+/// Formats an elapsed time coarsely: `41 s`, `3 min`, `2 h 5 min`, `4 d`.
 pub fn lasted(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {

@@ -1,12 +1,12 @@
-//! Standard error as a stream that nobody's work depends on.
+//! Non-blocking writer for standard error.
 //!
-//! A notice board: whoever has something to say pins it up and walks on. Whether anybody reads it, whether the board
-//! still hangs there, is nobody's trouble but the caretaker's: one thread of its own, which alone ever waits for the
-//! pipe, the terminal or the file system behind standard error. A reader that is gone, one that stops reading, a full
-//! disk: lines are lost and counted, and once somebody reads again, one line says how many.
+//! Callers append lines to a queue and continue. One dedicated thread writes them, and only that thread ever waits for
+//! the pipe, terminal or file behind standard error. If the reader exits or stops reading, or the disk is full, lines
+//! are dropped and counted. Once writing works again, one line reports how many were dropped.
 //!
-//! State: the lines that wait, at most [`WAITING_BYTES_MAX`] of them together, and how many were lost. Not
-//! `tracing-appender`: it bounds lines instead of bytes, and cannot be waited for from a panic hook.
+//! State: the queued lines, at most [`WAITING_BYTES_MAX`] bytes in total, and the number of dropped lines.
+//!
+//! `tracing-appender` is not used because it limits lines instead of bytes, and cannot be flushed from a panic hook.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,14 +16,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Bytes of lines that may wait for their reader; lines beyond it are lost. Some thousand lines.
+/// Maximum total size of the queued lines, enough for a few thousand. Further lines are dropped.
 pub const WAITING_BYTES_MAX: usize = 1 << 20;
-/// How long [`SideChannel::say`] and the end of a process wait for a reader that has stopped reading.
+/// Maximum time that [`SideChannel::write_and_flush`] and process exit wait for a reader that has stopped reading.
 pub const READER_PATIENCE: Duration = Duration::from_secs(1);
-/// A terminal or pipe that others have made non-blocking is asked again after this long.
+/// Retry interval for a terminal or pipe that another process has made non-blocking.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// See the module's page.
+/// A bounded queue of lines, written to a target by a dedicated thread.
 pub struct SideChannel {
     state: Mutex<State>,
     changed: Condvar,
@@ -33,23 +33,23 @@ pub struct SideChannel {
 struct State {
     lines: VecDeque<Vec<u8>>,
     waiting_bytes: usize,
-    /// Lines taken in so far, and those of them that are done with: written or lost.
+    /// The number of lines enqueued so far. `completed` counts those that have since been written or dropped.
     taken: u64,
     done: u64,
     lost: u64,
-    /// Of those lost, how many nobody was told of yet.
+    /// The number of dropped lines that have not been reported yet.
     lost_untold: u64,
-    /// Somebody has waited in vain: until something is written, nobody waits again.
+    /// Set when a flush times out. Later flushes return immediately until a write succeeds.
     is_stuck: bool,
-    /// How a gap is told.
+    /// The callback that reports dropped lines.
     tell_lost: Option<fn(u64)>,
 }
 
-/// The standard error of this process. Never blocks, never fails.
+/// Returns the process-wide writer for standard error. It never blocks or fails.
 pub fn stderr() -> &'static Arc<SideChannel> {
     static STDERR: OnceLock<Arc<SideChannel>> = OnceLock::new();
     STDERR.get_or_init(|| {
-        // A descriptor of its own: the lock of the standard library's handle may be held by somebody who is blocked.
+        // Duplicate the descriptor, because a blocked thread may hold the lock on the standard library's handle.
         let own = io::stderr().as_fd().try_clone_to_owned();
         SideChannel::start(
             own.map_or_else(|_| Box::new(io::stderr()) as Box<dyn Write + Send>, |own| Box::new(File::from(own))),
@@ -58,27 +58,28 @@ pub fn stderr() -> &'static Arc<SideChannel> {
 }
 
 impl SideChannel {
-    /// A channel to `target`, written by a thread of its own.
+    /// Creates a queue and starts the thread that writes it to `target`.
     pub fn start(target: Box<dyn Write + Send>) -> Arc<Self> {
         let channel = Arc::new(Self { state: Mutex::default(), changed: Condvar::new() });
         let written = Arc::clone(&channel);
         let writer = thread::Builder::new().name("log".to_owned()).spawn(move || written.write_for_ever(target));
-        // Without a thread nothing can be told; it must not be told at the cost of whoever speaks.
+        // If the thread cannot be spawned, there is no way to report that without blocking the caller.
         drop(writer);
         channel
     }
 
-    /// How a gap is told once lines are written again: given how many were lost. Nothing is said of gaps before.
+    /// Sets the callback that receives the number of dropped lines once writing works again. Drops are not reported
+    /// until it is set.
     pub fn tell_lost_by(&self, tell: fn(u64)) {
         self.lock().tell_lost = Some(tell);
     }
 
-    /// Lines that were lost so far.
+    /// Returns the number of lines dropped so far.
     pub fn lost(&self) -> u64 {
         self.lock().lost
     }
 
-    /// Pins up a line (or several), line end included. Returns at once.
+    /// Queues one or more lines, including the line terminator. Does not block.
     pub fn push(&self, line: Vec<u8>) {
         let mut state = self.lock();
         if state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
@@ -92,14 +93,14 @@ impl SideChannel {
         self.changed.notify_all();
     }
 
-    /// Says a line in its order with what the process writes elsewhere: returns when it is written, or when nobody has
-    /// read for a while.
+    /// Queues a line and waits until it is written, which keeps it in order with the process's other output. Gives up
+    /// if the reader is stalled.
     pub fn say(&self, line: String) {
         self.push(line.into_bytes());
         self.flush(READER_PATIENCE);
     }
 
-    /// Waits until everything said so far is written, or that long.
+    /// Waits until all lines queued so far are written, or until `timeout` elapses.
     pub fn flush(&self, patience: Duration) {
         let until = Instant::now() + patience;
         let mut state = self.lock();
@@ -114,7 +115,7 @@ impl SideChannel {
     }
 
     fn write_for_ever(&self, mut target: Box<dyn Write + Send>) {
-        // What a failed write left of its line.
+        // Whether a failed write may have left a partial line.
         let mut is_torn = false;
         loop {
             let line = self.next();
@@ -135,7 +136,8 @@ impl SideChannel {
         }
     }
 
-    /// A line is done with. Returns how many were lost before it when that is due to be told.
+    /// Accounts for a line that was written or dropped. Returns the number of dropped lines and the callback if a
+    /// report is due.
     fn ended(&self, bytes: usize, is_written: bool) -> Option<(u64, fn(u64))> {
         let mut state = self.lock();
         state.waiting_bytes -= bytes;
@@ -143,7 +145,7 @@ impl SideChannel {
         let mut told = None;
         if is_written {
             state.is_stuck = false;
-            // The line about the gap needs room itself.
+            // The report itself needs space in the queue.
             if state.lost_untold > 0 && state.waiting_bytes <= WAITING_BYTES_MAX / 2 {
                 told = state.tell_lost.map(|tell| (std::mem::take(&mut state.lost_untold), tell));
             }
@@ -155,7 +157,8 @@ impl SideChannel {
         told
     }
 
-    /// No one panics while holding it, and a log has nothing that could be left half done.
+    /// Locks the state. Poisoning is ignored: no code panics while holding the lock, and the queue has no partial
+    /// updates.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -168,7 +171,7 @@ impl State {
     }
 }
 
-/// Writes all of a line, on a line of its own.
+/// Writes a complete line, first terminating any partial line left by a failed write.
 fn write_line(target: &mut dyn Write, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
     if *is_torn {
         write_patiently(target, b"\n")?;
@@ -190,7 +193,7 @@ fn write_patiently(target: &mut dyn Write, mut bytes: &[u8]) -> io::Result<()> {
     target.flush()
 }
 
-/// One write is one line, as formatters of logs make them.
+/// Treats each write as one line, which is how log formatters call it.
 impl Write for &SideChannel {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line.to_vec());
@@ -212,7 +215,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-    /// A reader who takes one line at a time, or says what is wrong.
+    /// A target that accepts one write at a time, or returns an injected error.
     struct Reader(SyncSender<String>, Receiver<io::Result<()>>);
 
     impl Write for Reader {
@@ -242,7 +245,7 @@ mod tests {
         }
         let lost = channel.lost();
         assert_eq!(lost, (pushed - WAITING_BYTES_MAX / line.len()) as u64);
-        // One is waited for, and nobody after it.
+        // The first flush times out, and later ones do not wait.
         channel.flush(Duration::from_millis(1));
         channel.say("unheard\n".to_owned());
         drop(allow);
@@ -267,7 +270,7 @@ mod tests {
             channel.say(line.to_owned());
         }
         let heard: String = reader.try_iter().collect();
-        assert_eq!(heard, "\none\ntwo\n", "what was torn ends before the next line");
+        assert_eq!(heard, "\none\ntwo\n", "a partial line is terminated before the next line");
         assert_eq!(*TOLD.lock().unwrap(), [3]);
     }
 }

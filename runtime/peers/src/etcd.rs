@@ -1,4 +1,4 @@
-//! Three nodes of etcd.
+//! Starts a three-node etcd cluster, and implements its benchmark client.
 
 use crate::{Client, Cluster, Kind, VALUE_BYTES};
 use anyhow::{Context, Result, ensure};
@@ -44,7 +44,7 @@ impl Client for Node {
                 let held = Compare::value(key, CompareOp::Equal, value(turn - 64));
                 let put = TxnOp::put(key, value(turn), None);
                 let answer = self.0.txn(Txn::new().when([held]).and_then([put])).await?;
-                ensure!(answer.succeeded(), "the key held something else");
+                ensure!(answer.succeeded(), "compare-and-set failed: the key had an unexpected value");
             }
         }
         Ok(())

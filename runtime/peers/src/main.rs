@@ -1,16 +1,19 @@
-//! Chains beside etcd: three nodes of each on this machine, every write synced on all that count, in turns.
+//! Benchmarks chain replication against etcd. Both run three nodes on this machine and sync every write on all replicas
+//! that it requires. They are measured in alternating rounds.
 //!
 //! ```text
 //! cargo run --release --manifest-path runtime/peers/Cargo.toml -- QUORATE ETCD [ROUNDS] [SECONDS]
 //! ```
-//! etcd 3.5 or later comes from conda-forge or Debian; to build this takes protoc.
 //!
-//! Three kinds of requests on keys of 20 bytes with values of 100: puts, linearizable reads, and compare-and-set, which etcd does in a
-//! transaction. Clients spread over all three nodes. First each asks again as soon as it is answered; then all together ask at half the
-//! rate that the slower store reached, and latencies count from when a request was due.
+//! etcd 3.5 or later is available from conda-forge or Debian. Building this benchmark requires protoc.
 //!
-//! At last one, two and three members of ours are read from. They share this machine's cores with their clients, so what more members
-//! would bring on machines of their own is told by the processor time of the busiest one.
+//! There are three request types, with 20-byte keys and 100-byte values: put, linearizable read, and compare-and-set (a
+//! transaction in etcd). Clients are spread over all three nodes. The first run is closed-loop: each client sends its
+//! next request as soon as the previous one completes. The second is open-loop, at half the rate that the slower store
+//! reached, with latency measured from each request's scheduled time.
+//!
+//! Finally, reads are sent to one, two and three Quorate members. They share this machine's cores with the clients, so
+//! scaling on separate machines is estimated from the CPU time of the busiest member.
 
 mod etcd;
 mod ours;
@@ -27,27 +30,27 @@ const KEYS: u64 = 10_000;
 pub const VALUE_BYTES: usize = 100;
 const WARM: Duration = Duration::from_millis(300);
 
-/// What is asked.
+/// The request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Put,
     Get,
-    /// On keys of this client alone, so that each holds what it expects.
+    /// Compare-and-set on keys private to the client, so that the expected value always matches.
     Swap,
 }
 
 /// One connection to one node.
 pub trait Client: Sized + 'static {
     fn connect(node: usize) -> impl Future<Output = Result<Self>>;
-    /// One request; `turn` counts those of this client.
+    /// Sends one request. `sequence` counts this client's requests.
     fn ask(&mut self, kind: Kind, key: &str, turn: u64) -> impl Future<Output = Result<()>>;
 }
 
-/// Processes that end with this value.
+/// Child processes that are killed on drop.
 pub struct Cluster(pub Vec<Child>);
 
 impl Cluster {
-    /// Seconds that each process has been on a processor, with all its threads.
+    /// Returns each process's CPU time in seconds, summed over its threads.
     fn cpu_seconds(&self) -> Result<Vec<f64>> {
         let of = |child: &Child| {
             let mut nanoseconds = 0.0;
@@ -64,7 +67,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -73,11 +76,12 @@ impl Drop for Cluster {
 
 struct Measured {
     rate: f64,
-    /// In microseconds.
+    /// Latencies in microseconds.
     times: Histogram<u64>,
 }
 
-/// So many clients ask so many nodes for a while; all together at a rate, or as soon as they are answered.
+/// Runs `clients` clients against `nodes` nodes for `time`: at a total of `rate` requests per second, or closed-loop if
+/// it is `None`.
 async fn run<C: Client>(
     kind: Kind,
     [clients, nodes]: [usize; 2],
@@ -125,7 +129,7 @@ async fn run<C: Client>(
     Ok(Measured { rate: times.len() as f64 / time.as_secs_f64(), times })
 }
 
-/// The median over rounds of rate, p50 and p99.
+/// Returns the medians of rate, p50 and p99 over the rounds.
 fn median(rounds: &[Measured]) -> [f64; 3] {
     let of = |value: fn(&Measured) -> f64| {
         let mut values: Vec<f64> = rounds.iter().map(value).collect();
@@ -146,7 +150,7 @@ async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): 
         theirs.push(run::<etcd::Node>(kind, [clients, 3], rate, time).await.context("etcd")?);
     }
     let ([ours, p50, p99], [theirs, their_p50, their_p99]) = (median(&ours), median(&theirs));
-    let how = if rate.is_some() { "at a rate" } else { "" };
+    let how = if rate.is_some() { "open loop" } else { "" };
     println!(
         "{:<5}{clients:>4} {how:<10}{ours:>9.0}/s {p50:>7.2} {p99:>8.2} ms{theirs:>11.0}/s {their_p50:>7.2} {their_p99:>8.2} ms{:>8.1}",
         format!("{kind:?}").to_lowercase(),
@@ -155,7 +159,7 @@ async fn compare(kind: Kind, clients: usize, rate: Option<f64>, (rounds, time): 
     Ok([ours, theirs])
 }
 
-/// Reads at so many members, by 16 clients each.
+/// Measures reads spread over `members` members, with 16 clients each.
 async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Duration)) -> Result<()> {
     let mut all = Vec::new();
     for _ in 0..rounds {
@@ -167,13 +171,17 @@ async fn spread(cluster: &Cluster, members: usize, (rounds, time): (usize, Durat
     }
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
     let (by_busiest, rate, shares) = &all[rounds / 2];
-    println!("get at {members} of 3 {rate:>14.0}/s, cores {shares:.2?}: {by_busiest:.0} a second of the busiest");
+    println!(
+        "get at {members} of 3 {rate:>14.0}/s, cores {shares:.2?}: {by_busiest:.0} per CPU second of the busiest \
+         member"
+    );
     Ok(())
 }
 
 async fn main_here() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
-    let (quorate, etcd) = arguments.next().zip(arguments.next()).context("say where quorate and etcd are")?;
+    let (quorate, etcd) =
+        arguments.next().zip(arguments.next()).context("usage: peers QUORATE ETCD [ROUNDS] [SECONDS]")?;
     let rounds = arguments.next().map_or(Ok(5), |text| text.parse())?;
     let time = Duration::from_secs_f64(arguments.next().map_or(Ok(1.0), |text| text.parse())?);
     let folder = std::env::temp_dir().join(format!("quorate-peers-{}", std::process::id()));

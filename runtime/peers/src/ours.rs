@@ -1,4 +1,4 @@
-//! Three nodes of ours, and the protocol of Redis.
+//! Benchmark driver for Quorate: starts a three-node cluster and sends requests over RESP.
 
 use crate::{Client, Cluster, Kind, VALUE_BYTES};
 use anyhow::{Context, Result, bail};
@@ -9,17 +9,17 @@ use tokio::net::TcpStream;
 
 pub struct Node(BufReader<TcpStream>);
 
-/// Founds a cluster as `quorate config new` describes it.
+/// Bootstraps a three-node cluster from the files that `quorate config new` generates.
 pub fn start(quorate: &str, folder: &Path) -> Result<Cluster> {
     let files = folder.join("quorate");
     let members = ["config", "new", "--members", "127.0.0.1,127.0.0.1,127.0.0.1", "--out"];
     let made = Command::new(quorate).args(members).arg(&files).stdout(Stdio::null()).status()?;
-    anyhow::ensure!(made.success(), "quorate config new");
+    anyhow::ensure!(made.success(), "`quorate config new` failed");
     let start = |number: usize| {
         let file = files.join(format!("n{number}.toml"));
         let mut command = Command::new(quorate);
         command.arg("serve").arg("--config").arg(file).args(["--set", "cluster.bootstrap=true"]);
-        command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("quorate serve")
+        command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot start `quorate serve`")
     };
     Ok(Cluster((1..=3).map(start).collect::<Result<_>>()?))
 }
@@ -37,7 +37,7 @@ impl Client for Node {
         let words = match kind {
             Kind::Put => vec!["SET".to_owned(), key, value(turn)],
             Kind::Get => vec!["GET".to_owned(), key],
-            // Whatever an earlier round has left.
+            // Use plain writes first, to overwrite any value left by an earlier round.
             Kind::Swap if turn < 64 => vec!["SET".to_owned(), key, value(turn)],
             Kind::Swap => vec!["Q.CAS".to_owned(), key, value(turn - 64), value(turn)],
         };
@@ -52,7 +52,7 @@ impl Client for Node {
                 self.0.read_exact(&mut value).await?;
             }
             (Some(b'+' | b'$'), _) | (Some(b':'), Ok(1)) => {}
-            _ => bail!("{kind:?} was answered with {line}"),
+            _ => bail!("unexpected reply to {kind:?}: {line}"),
         }
         Ok(())
     }

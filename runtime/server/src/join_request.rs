@@ -1,37 +1,37 @@
-//! What a node says of itself that wants to be let in: where it listens, and in which failure domains it stands.
+//! Join request: the addresses and failure domains that a node announces when it asks to be admitted.
 //!
-//! A visiting card. It travels in the hello of a connection, and what of it others need for ever stands in the change of the
-//! cluster that lets the node in.
+//! The request is sent in the connection handshake. The fields that other nodes need permanently are stored in the
+//! configuration change that admits the node.
 
 use std::fmt;
 
 use quorate_core::types::config::Member;
 use quorate_core::types::id::NodeId;
 
-/// See the module's page. None of these has a space in it; empty ones are not known.
+/// The identity of a node that asks to join. No field contains a space, and an empty field means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applicant {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where other members reach it, as `host:port`.
+    /// The address for connections from other members, as `host:port`.
     pub peer: String,
-    /// Where clients do.
+    /// The address for client connections.
     pub client: String,
-    /// Where its health can be asked for.
+    /// The address of the admin endpoint, which reports the node's health.
     pub admin: String,
-    /// Where in the world it is.
+    /// The node's region.
     pub region: String,
-    /// Failure domain around racks.
+    /// The node's zone: a failure domain that contains racks.
     pub zone: String,
-    /// Failure domain.
+    /// The node's rack: the smallest failure domain.
     pub rack: String,
 }
 
-/// What stands for a word that is not known.
+/// Placeholder for an unknown field in the text encoding.
 const UNKNOWN: &str = "-";
 
 impl Applicant {
-    /// The card as it was written; `None` for anything else.
+    /// Parses the `Display` encoding. Returns `None` if the text is malformed.
     pub fn read(card: &str) -> Option<Self> {
         let mut words = card.split(' ').map(|word| if word == UNKNOWN { String::new() } else { word.to_owned() });
         let mut next = || words.next();
@@ -41,12 +41,12 @@ impl Applicant {
         is_whole.then_some(Self { name, peer, client, admin, region, zone, rack })
     }
 
-    /// Its address, as changes of the cluster keep it: see [`crate::cluster::MemberView::from_address`].
+    /// Returns the address string that is stored in configuration changes and parsed by `MemberView::from_address`.
     pub fn address(&self) -> String {
         [&self.name, &self.peer, &self.client, &self.admin].map(|word| known(word)).join(" ")
     }
 
-    /// The member that it would be under that number.
+    /// Returns the cluster member that this node would become with the given `id`.
     pub fn member(&self, id: NodeId) -> Member {
         let or = |word: &str, other: &str| if word.is_empty() { other.to_owned() } else { word.to_owned() };
         let member = Member::new(id, or(&self.zone, "default"), or(&self.rack, &format!("rack of {}", self.name)));

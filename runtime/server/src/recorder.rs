@@ -1,12 +1,13 @@
-//! A node's life as a file, to be lived again: everything that it is told, with the time at which, and what it did.
+//! Node recording: writes every input of a node, with its time and the resulting effects, to a file for replay.
 //!
-//! A flight recorder: `quorate replay n1.node.jsonl` needs no disk, no peers and no clock, and names the first step at which
-//! another build answers otherwise. Whoever finds a node in a state that nobody understands can walk there again.
+//! `quorate replay n1.node.jsonl` needs no disk, peers or clock, and reports the first step at which another build
+//! behaves differently. It lets a developer reproduce an unexplained node state.
 //!
-//! The driver hands over each step and goes on; one thread writes them down. Where that falls far behind, the file has become
-//! as long as it may, or its disk refuses, the recording ends there and says so: a life with a gap cannot be lived again.
+//! The driver queues each step without blocking, and a separate thread writes it. The recording stops, with a log
+//! message, if that thread falls far behind, the file reaches its size limit or a write fails. It never resumes,
+//! because a recording with a gap cannot be replayed.
 //!
-//! State: the way to that thread, while it writes, and how many bytes wait for it.
+//! State: the channel to the writer thread while the recording is active, and the number of bytes queued.
 
 use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
@@ -22,10 +23,11 @@ use quorate_core::types::time::Now;
 use quorate_core::{Effects, Node};
 use quorate_traces::{NodeTrace, Step};
 
-/// So much may wait to be written. In bytes, not in steps: a start alone is a burst of one small step for each partition.
+/// Maximum size of the queue. The limit is in bytes, not steps, because startup alone produces a burst of one small
+/// step per partition.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// See the module's page.
+/// Records a node's steps to a file on a background thread.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,
@@ -34,14 +36,14 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Begins with the node as it is now. What stood in the file before is gone.
+    /// Starts a recording from the node's current state, overwriting the file.
     ///
     /// # Errors
-    /// The file cannot be made, or not written.
+    /// Fails if the file cannot be created or written.
     pub fn start(path: &Path, bytes_max: u64, node: &Node) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
-        // Keys and values stand in it.
+        // The recording contains keys and values, so only its owner may read it.
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut file = options.open(path)?;
@@ -54,34 +56,37 @@ impl Recorder {
         let ((sender, lines), waiting_bytes) = (channel(), Arc::<AtomicUsize>::default());
         let (name, waiting) = (path.to_owned(), Arc::clone(&waiting_bytes));
         let write = move || match write_down(&lines, &waiting, file, room) {
-            Ok(()) => info!(ev = "record.end", "the recording {} is as long as it may be", name.display()),
-            Err(error) => warn!(ev = "record.end", "the recording {} ends here: {error}", name.display()),
+            Ok(()) => info!(ev = "record.end", "recording {} stopped: it reached its size limit", name.display()),
+            Err(error) => warn!(ev = "record.end", "recording {} stopped: {error}", name.display()),
         };
         thread::Builder::new().name("record".to_owned()).spawn(write)?;
         Ok(Self { path: path.to_owned(), lines: Some(sender), waiting_bytes })
     }
 
-    /// Whether somebody still writes.
+    /// Returns whether the recording is still active.
     pub fn is_on(&self) -> bool {
         self.lines.is_some()
     }
 
-    /// One step. Returns at once.
+    /// Queues one step for writing. Does not block.
     pub fn note(&mut self, now: Now, input: Input, effects: &Effects) {
         let Some(lines) = &self.lines else { return };
         let line = Step { now, input, effects: effects.as_slice().to_vec() }.line();
         if self.waiting_bytes.fetch_add(line.len(), Ordering::Relaxed) > WAITING_BYTES_MAX {
             let name = self.path.display();
-            warn!(ev = "record.end", "the recording {name} ends here: the node does more than can be written down");
+            warn!(
+                ev = "record.end",
+                "recording {name} stopped: the node produces steps faster than they can be written"
+            );
             self.lines = None;
         } else if lines.send(line).is_err() {
-            // The thread has said why.
+            // The writer thread has exited and has logged the reason.
             self.lines = None;
         }
     }
 }
 
-/// Writes lines until there is no room for the next, or nobody who brings any.
+/// Writes lines until the next one would exceed `remaining_bytes`, or the channel is closed.
 fn write_down(lines: &Receiver<String>, waiting: &AtomicUsize, file: impl Write, mut room: u64) -> io::Result<()> {
     let mut file = BufWriter::new(file);
     while let Ok(first) = lines.recv() {
@@ -91,10 +96,10 @@ fn write_down(lines: &Receiver<String>, waiting: &AtomicUsize, file: impl Write,
             file.write_all(line.as_bytes())?;
             waiting.fetch_sub(line.len(), Ordering::Relaxed);
         }
-        // Nothing waits: what there is goes out, so that the file of a node that is killed ends near its end.
+        // Flush whenever the queue is empty, so that little is lost if the node is killed.
         file.flush()?;
     }
-    Err(io::Error::other("the node brings no more"))
+    Err(io::Error::other("the node stopped sending steps"))
 }
 
 #[cfg(test)]
@@ -103,7 +108,7 @@ mod tests {
     use quorate_core::types::time::{Instant, WallTime};
     use std::io::{BufRead, BufReader, PipeReader};
 
-    /// A recorder whose file takes next to nothing until somebody reads it.
+    /// Returns a recorder whose output is a pipe that blocks until it is read.
     fn stalled() -> (Recorder, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
         (Recorder::writing_to(writer, Path::new("life"), u64::MAX).unwrap(), reader)
@@ -130,6 +135,6 @@ mod tests {
         recorder.waiting_bytes.fetch_add(WAITING_BYTES_MAX + 1, Ordering::Relaxed);
         (0..2).for_each(|_| tick(&mut recorder));
         assert!(!recorder.is_on());
-        assert_eq!(BufReader::new(file).lines().count(), 1, "what came before is written, and no gap");
+        assert_eq!(BufReader::new(file).lines().count(), 1, "earlier steps are written, and nothing after the gap");
     }
 }

@@ -1,25 +1,26 @@
-//! A secret that does not show itself.
+//! A wrapper that keeps secrets out of logs and other output.
 
 use std::fmt;
 
-/// A password, or what members share. `Debug` and `Display` print `***`.
+/// A password or a secret shared by the members. `Debug` and `Display` print `***`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// Keeps these bytes.
+    /// Wraps `bytes` as a secret.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into())
     }
 
-    /// For whoever derives something from it.
+    /// Returns the raw bytes, for deriving other values from the secret.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether `offered` is the secret, in a time that depends on the offer's length only.
+    /// Returns whether `offered` equals the secret. The running time depends only on the length of `offered`.
     pub fn matches(&self, offered: &[u8]) -> bool {
-        // Every offered byte is compared with some byte of ours; an early return would tell how much was right.
+        // Compare every offered byte with some byte of the secret. An early return would reveal the length of the
+        // matching prefix.
         let ours = |index: usize| self.0.get(index % self.0.len().max(1)).copied().unwrap_or(0);
         let difference = offered.iter().enumerate().fold(0u8, |found, (index, byte)| found | (byte ^ ours(index)));
         std::hint::black_box(difference) == 0 && offered.len() == self.0.len()

@@ -1,10 +1,11 @@
-//! A connection as bytes: what clients' sockets and peers' sockets have in common, and where encryption joins.
+//! Transport-independent byte stream for client and peer connections.
 //!
-//! One [`Stream`] carries both directions and never blocks: it is read and written within turns, and whoever waits for
-//! it does so in the one task that owns the connection. Another kind of transport (TLS) is another variant of
-//! [`Transport`], made where the listener or the caller has its socket; its handshake is part of reading and writing,
-//! and what it holds back encrypted is pushed on by [`Stream::poll_writable`]. Nothing above this file tells one kind
-//! from another.
+//! A [`Stream`] carries both directions and never blocks. It is read and written during event loop iterations, and only
+//! the task that owns the connection waits for it.
+//!
+//! This is the extension point for encryption. TLS would be another variant of [`Transport`], created where the socket
+//! is accepted or dialed. Its handshake would be part of reading and writing, and [`Stream::poll_writable`] would flush
+//! its buffered ciphertext. No other code distinguishes between transports.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -16,42 +17,42 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-/// See the module's page.
+/// A non-blocking, bidirectional connection.
 #[derive(Debug)]
 pub struct Stream(Transport);
 
 #[derive(Debug)]
 enum Transport {
-    /// As it stands on the wire.
+    /// An unencrypted TCP connection.
     Plain(TcpStream),
-    /// From another thread of this process.
+    /// A connection from another thread of this process.
     Inside(UnixStream),
 }
 
 impl Stream {
-    /// An unencrypted connection.
+    /// Wraps an unencrypted TCP connection.
     ///
     /// # Errors
-    /// The other side is gone already.
+    /// Fails if the remote end has already disconnected.
     pub fn plain(socket: TcpStream) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         Ok(Self(Transport::Plain(socket)))
     }
 
-    /// A connection within this process.
+    /// Wraps a connection from another thread of this process.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the operating system error if the socket cannot be registered.
     pub fn inside(socket: std::os::unix::net::UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         Ok(Self(Transport::Inside(UnixStream::from_std(socket)?)))
     }
 
-    /// Reads what has come into the room that `buffer` has. `Ok(0)` when the other side sends no more. While it is
-    /// pending, the task is woken when something comes.
+    /// Reads the available bytes into the spare capacity of `buffer`. Returns `Ok(0)` at the end of the stream. If it
+    /// returns `Pending`, the task is woken when data arrives.
     ///
     /// # Errors
-    /// The connection is of no use any more.
+    /// After any error, the connection is unusable.
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             Transport::Plain(socket) => pin!(socket.read_buf(buffer)).poll(cx),
@@ -59,10 +60,10 @@ impl Stream {
         }
     }
 
-    /// Writes as much as is taken at once.
+    /// Writes as many bytes as the socket accepts without blocking.
     ///
     /// # Errors
-    /// `WouldBlock` when nothing is; anything else: the connection is of no use any more.
+    /// Returns `WouldBlock` if the socket accepts nothing. After any other error, the connection is unusable.
     pub fn try_write(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_vectored(pieces),
@@ -70,10 +71,11 @@ impl Stream {
         }
     }
 
-    /// Ready when [`Self::try_write`] may take something. While it is pending, the task is woken then.
+    /// Polls until [`Self::try_write`] may accept data. If it returns `Pending`, the task is woken when that is the
+    /// case.
     ///
     /// # Errors
-    /// The connection is of no use any more.
+    /// After any error, the connection is unusable.
     pub fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Transport::Plain(socket) => socket.poll_write_ready(cx),
@@ -81,11 +83,11 @@ impl Stream {
         }
     }
 
-    /// Says that nothing more will come, and drops what the other side still sends: until it ends, is quiet for a while,
-    /// or has sent too much.
+    /// Shuts down the write side, then discards incoming data until the remote end closes, sends nothing for
+    /// `idle_timeout`, or has sent `bytes_max` bytes.
     ///
     /// # Errors
-    /// The other side is gone.
+    /// Fails if the connection is already broken.
     pub async fn part(mut self, bytes_max: usize, quiet: Duration) -> io::Result<()> {
         match &mut self.0 {
             Transport::Plain(socket) => socket.shutdown().await?,
@@ -102,18 +104,18 @@ impl Stream {
         Ok(())
     }
 
-    /// Reads once, waiting for it: for what is said before a connection is served.
+    /// Waits for data and reads once. Used for the handshake before a connection is served.
     ///
     /// # Errors
-    /// As [`Self::poll_read`].
+    /// The same as for [`Self::poll_read`].
     pub async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         poll_fn(|cx| self.poll_read(cx, buffer)).await
     }
 
-    /// Writes everything, waiting for it: for what is said before a connection is served.
+    /// Writes all bytes, waiting as needed. Used for the handshake before a connection is served.
     ///
     /// # Errors
-    /// As [`Self::try_write`], but for `WouldBlock`.
+    /// The same as for [`Self::try_write`], except `WouldBlock`.
     pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             poll_fn(|cx| self.poll_writable(cx)).await?;
@@ -128,7 +130,7 @@ impl Stream {
     }
 }
 
-/// Whether the same write may succeed later.
+/// Returns whether retrying the write may succeed.
 fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

@@ -1,10 +1,12 @@
-//! `quorate bench`: load on a store that speaks RESP, ours or redis, measured the same way.
+//! `quorate bench`: a load generator for any RESP server, which measures Quorate and Redis in the same way.
 //!
-//! Closed loop (`--rate 0`): each client sends its next batch of `--pipeline` requests when the last batch is answered.
-//! Open loop (`--rate N`): requests are due at fixed instants, and a latency runs from the instant at which the request
-//! was *due*, so that a stalled server cannot hide by keeping its clients from asking.
+//! Closed loop (`--rate 0`): each client sends its next batch of `--pipeline` requests when the previous batch has been
+//! answered.
 //!
-//! What may be read is written before (`fill`).
+//! Open loop (`--rate N`): requests are scheduled at fixed times, and latency is measured from the *scheduled* time. A
+//! stalled server therefore cannot hide its delay by holding up its clients (coordinated omission).
+//!
+//! All keys that may be read are written first (`fill`).
 
 mod preload;
 mod report;
@@ -23,55 +25,55 @@ use crate::cli::kv::PasswordFile;
 use crate::cli::units;
 use workload::{Distribution, Mix, Workload};
 
-/// Put a store under load and measure it
+/// Benchmark the throughput and latency of a store
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
-    /// Nodes to ask, separated by commas; clients are spread over them
+    /// Comma-separated node addresses; clients are distributed across them
     #[arg(long, default_value = "127.0.0.1:6379", value_delimiter = ',', value_name = "HOST:PORT")]
     addr: Vec<String>,
-    /// Connections
+    /// Number of client connections
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N")]
     clients: u32,
-    /// Requests per second over all clients, each due at its instant; 0 is as fast as answers come
+    /// Total requests per second, on a fixed schedule; 0 sends as fast as replies arrive
     #[arg(long, default_value = "0", value_parser = units::count, value_name = "N")]
     rate: u64,
-    /// How long to measure; Ctrl-C ends it sooner, with the figures so far
+    /// Measurement time; Ctrl-C stops early and prints the results so far
     #[arg(long, default_value = "10s", value_parser = units::duration, value_name = "TIME")]
     time: Duration,
-    /// How long to run before measuring
+    /// Warm-up time before the measurement starts
     #[arg(long, default_value = "1s", value_parser = units::duration, value_name = "TIME")]
     warmup: Duration,
-    /// Reads to writes
+    /// Ratio of reads to writes
     #[arg(long, default_value = "90:10", value_name = "R:W")]
     mix: Mix,
-    /// A workload of YCSB instead of --mix and --dist; there is no e, since keys cannot be scanned by range
+    /// Run a YCSB workload instead of --mix and --dist; workload e is unavailable because there are no range scans
     #[arg(long, value_enum, conflicts_with_all = ["mix", "dist"], value_name = "LETTER")]
     ycsb: Option<Workload>,
-    /// How many keys
+    /// Number of keys
     #[arg(long, default_value = "1e5", value_parser = units::count, value_name = "N")]
     keys: u64,
-    /// How keys are chosen: uniform, or zipf:EXPONENT
+    /// Key distribution: uniform, or zipf:EXPONENT
     #[arg(long, default_value = "uniform", value_name = "DIST")]
     dist: Distribution,
-    /// Bytes of a value; at least 24, so that each says who wrote it
+    /// Value size in bytes; at least 24, so that each value can identify its writer
     #[arg(long, default_value = "256", value_parser = units::size, value_name = "SIZE")]
     size: u64,
-    /// Requests that a client has on the way at once
+    /// Number of requests in flight per client
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N")]
     pipeline: u32,
-    /// What keys begin with; it decides the keyspace
+    /// Key prefix, which selects the keyspace
     #[arg(long, default_value = "bench:", value_name = "TEXT")]
     prefix: String,
-    /// Ask with Q.GET and Q.PUT at this level instead of GET and SET
+    /// Use Q.GET and Q.PUT at this consistency level instead of GET and SET
     #[arg(long, value_name = "LEVEL")]
     level: Option<String>,
-    /// Write what every client saw to FILE, for `quorate check`; the keys are then new ones of this run
+    /// Record the history to FILE for `quorate check`; the run then uses fresh keys
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Read what is there, without writing every key before
+    /// Do not write every key before the benchmark; read whatever exists
     #[arg(long, conflicts_with = "record")]
     no_fill: bool,
-    /// What the random choices are drawn from
+    /// Seed for the random choices
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     seed: u64,
     #[command(flatten)]
@@ -80,23 +82,23 @@ pub(crate) struct Bench {
     file: ResultFile,
 }
 
-/// A value names its writer, its number and its length.
+/// Minimum value size: a value encodes its writer, its sequence number and its length.
 const SIZE_MIN: u64 = 24;
 const SIZE_MAX: u64 = 1 << 20;
 
 impl Bench {
     pub(crate) fn run(mut self, console: &Console) -> Ended {
         if !(SIZE_MIN..=SIZE_MAX).contains(&self.size) {
-            return Err(Failure::usage("--size must lie between 24 bytes and 1 MiB"));
+            return Err(Failure::usage("--size must be between 24 bytes and 1 MiB"));
         }
         if self.keys == 0 || self.time.is_zero() {
-            return Err(Failure::usage("--keys and --time must be more than nothing"));
+            return Err(Failure::usage("--keys and --time must be greater than zero"));
         }
         if let Some(workload) = self.ycsb {
             (self.mix, self.dist) = (workload.mix(), Workload::DISTRIBUTION);
         }
         if self.record.is_some() {
-            // What earlier runs left behind would be values that nobody in this history wrote.
+            // Use fresh keys, because values left by earlier runs would have no write in this history.
             let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
             self.prefix += &format!("{:x}:", since.as_micros());
         }
@@ -109,7 +111,7 @@ impl Bench {
         Ok(measured.stopped.unwrap_or(Exit::Ok))
     }
 
-    /// The letter of the workload, if there is one.
+    /// Returns the letter of the YCSB workload, if one is selected.
     fn workload(&self) -> Option<String> {
         Some(self.ycsb?.to_possible_value()?.get_name().to_owned())
     }

@@ -1,4 +1,4 @@
-//! Writing every key once before anything is measured: a read that finds nothing is answered sooner than one that does.
+//! Preloads every key before the measurement, because a read that misses is faster than one that finds a value.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -14,16 +14,16 @@ use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
 use crate::cli::units::{grouped, show};
 use quorate_server::client::{Connection, Reply, Verb};
 
-/// Connections that write at once.
+/// Number of parallel writer connections.
 const WRITERS: u32 = 16;
-/// Requests of one connection on the way at once, and their bytes.
+/// Maximum number of requests in flight per connection. `BATCH_BYTES` limits their total size.
 const BATCH: usize = 64;
 const BATCH_BYTES: usize = 1 << 20;
-/// So long without a written batch is too long.
+/// Time limit for writing one batch.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Writes all keys that the bench may read, and tells the recorder, if there is one.
+/// Writes all keys that the benchmark may read, and records the writes if there is a recorder.
 pub(super) async fn fill(
     bench: &Bench,
     password: Option<&[u8]>,
@@ -57,7 +57,7 @@ struct Writer<'a> {
     recorder: &'a RefCell<Option<Recorder>>,
     progress: &'a RefCell<Progress>,
     written: &'a Cell<u64>,
-    /// What its values are signed with.
+    /// The client number embedded in its values.
     client: u32,
     lanes: Vec<Names>,
     values: u64,
@@ -73,7 +73,7 @@ impl Writer<'_> {
             while let Err(why) = self.write(batch).await? {
                 let exit = exit_of(&why);
                 if exit != Exit::Temporary || Instant::now() > deadline {
-                    let error = anyhow::anyhow!("the keys that are to be read cannot be written: {why}");
+                    let error = anyhow::anyhow!("cannot preload the keys: {why}");
                     return Err(Failure { exit, error });
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -84,7 +84,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes these keys; the inner error says why not all of them were.
+    /// Writes the given keys. The inner error gives the reason if any write failed.
     async fn write(&mut self, numbers: &[u64]) -> Result<Result<(), String>, Failure> {
         let address = &self.bench.addr[self.client as usize % self.bench.addr.len()];
         let mut connection = match self.connection.take() {
@@ -118,7 +118,7 @@ impl Writer<'_> {
                 Some(Ok(_)) => None,
                 Some(Err(_)) | None => {
                     is_broken = true;
-                    Some(format!("{address} does not answer"))
+                    Some(format!("no reply from {address}"))
                 }
             };
             self.record(lane, *number, name, invoked_us, why.is_none());

@@ -1,4 +1,4 @@
-//! The figures of a bench, for people and as JSON.
+//! Formats benchmark results as text or JSON.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -26,10 +26,10 @@ fn per_second(measured: &Measured) -> f64 {
 
 fn text(bench: &Bench, measured: &Measured) -> String {
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
     let loop_kind = match bench.rate {
         0 => "closed loop".to_string(),
-        rate => format!("open loop at {}/s, timed from when each request was due", grouped(rate)),
+        rate => format!("open loop at {}/s, latency measured from each request's scheduled time", grouped(rate)),
     };
     let reads_to_writes = format!("reads:writes {}:{}", bench.mix.reads, bench.mix.writes);
     line(format!(
@@ -43,7 +43,7 @@ fn text(bench: &Bench, measured: &Measured) -> String {
         show(measured.elapsed),
     ));
     let rate = per_second(measured);
-    line(format!("throughput  {} answers/s  ({} answers)", grouped(rate as u64), grouped(measured.answered)));
+    line(format!("throughput  {} replies/s  ({} replies)", grouped(rate as u64), grouped(measured.answered)));
     for (name, histogram) in [("reads", &measured.reads), ("writes", &measured.writes)] {
         if !histogram.is_empty() {
             let figures = PERCENTILES
@@ -52,10 +52,10 @@ fn text(bench: &Bench, measured: &Measured) -> String {
         }
     }
     for (words, count) in [
-        ("reads found nothing", measured.missing),
-        ("answers were errors", measured.errors),
-        ("requests got no answer", measured.unanswered),
-        ("requests were due but could not be sent in time", measured.unsent),
+        ("reads found no value", measured.missing),
+        ("replies were errors", measured.errors),
+        ("requests got no reply", measured.unanswered),
+        ("scheduled requests could not be sent in time", measured.unsent),
         ("VALUES WERE WRONG", measured.wrong_values),
     ] {
         if count > 0 {

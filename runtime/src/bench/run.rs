@@ -1,4 +1,4 @@
-//! The clients of a bench: ask, wait, time, note.
+//! The benchmark's clients: they send requests, measure latency and record the history.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,32 +18,32 @@ use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
 use crate::cli::interrupt::interrupted;
 use quorate_server::client::{Connection, Reply, Verb};
 
-/// A client that gets no connection tries again after so long.
+/// Delay before a client retries a failed connection.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
-/// No answer for so long counts as none at all.
+/// Time after which a request counts as unanswered.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a bench measured.
+/// The results of a benchmark.
 pub(super) struct Measured {
-    /// Latencies in nanoseconds: reads, writes.
+    /// Read latencies, in nanoseconds. `writes` uses the same unit.
     pub(super) reads: Histogram<u64>,
     pub(super) writes: Histogram<u64>,
     pub(super) answered: u64,
-    /// Reads that found nothing.
+    /// The number of reads that found no value.
     pub(super) missing: u64,
-    /// Answers that said no, and the first of them.
+    /// The number of error replies.
     pub(super) errors: u64,
     pub(super) first_error: Option<String>,
-    /// Requests without an answer: the connection broke.
+    /// The number of requests without a reply, because the connection broke.
     pub(super) unanswered: u64,
-    /// Values that nobody could have written so.
+    /// The number of values read that no client could have written.
     pub(super) wrong_values: u64,
-    /// In an open loop: requests that were due but never sent.
+    /// In an open loop, the number of scheduled requests that were never sent.
     pub(super) unsent: u64,
     pub(super) unreachable: bool,
     pub(super) elapsed: Duration,
-    /// Somebody has ended it before its time.
+    /// The exit code of the signal that stopped the benchmark early, if any.
     pub(super) stopped: Option<Exit>,
 }
 
@@ -53,18 +53,18 @@ struct Progress {
     connected: bool,
 }
 
-/// One request on its way.
+/// A request in flight.
 struct Sent {
     request: Request,
-    /// When it was due; in a closed loop, when it was sent.
+    /// The scheduled send time; in a closed loop, the actual send time.
     due: Instant,
     invoked_us: u64,
-    /// Its place in the pipeline: operations that overlap are different clients to a history.
+    /// The request's slot in the pipeline. In a history, overlapping operations must belong to different clients.
     lane: usize,
 }
 
 pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Failure> {
-    let histogram = || Histogram::new_with_bounds(1_000, 600_000_000_000, 3).expect("fixed bounds");
+    let histogram = || Histogram::new_with_bounds(1_000, 600_000_000_000, 3).expect("the histogram bounds are valid");
     let measured = Measured {
         reads: histogram(),
         writes: histogram(),
@@ -120,7 +120,7 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Fa
             tasks.await;
         }
     }
-    let shared = Rc::into_inner(shared).expect("every task has ended").into_inner();
+    let shared = Rc::into_inner(shared).expect("all client tasks have finished").into_inner();
     if let Some(mut recorder) = shared.recorder {
         recorder.flush().or_exit(Exit::Io)?;
     }
@@ -130,7 +130,7 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<Measured, Fa
 struct Client {
     address: String,
     password: Option<Rc<[u8]>>,
-    /// One for each place in the pipeline.
+    /// One client name per pipeline slot.
     lanes: Vec<Names>,
     level: Option<String>,
     drawer: Drawer,
@@ -143,7 +143,7 @@ struct Client {
     end: Rc<Cell<Instant>>,
 }
 
-/// When an open loop's requests are due: evenly spread, each client at its own offset.
+/// The send times of an open-loop client: evenly spaced, with a different offset for each client.
 struct Schedule {
     started: Instant,
     first: Duration,
@@ -189,7 +189,7 @@ impl Client {
         }
     }
 
-    /// Asks until the end; a broken connection is made anew.
+    /// Sends requests until the end time, reconnecting if the connection breaks.
     async fn run(mut self) {
         while Instant::now() < self.end.get() {
             match self.connect().await {
@@ -221,7 +221,7 @@ impl Client {
         Ok(connection)
     }
 
-    /// Sends what is due, at most a pipeline full, and reads the answers.
+    /// Sends the requests that are due, up to the pipeline depth, and reads their replies.
     async fn batch(&mut self, connection: &mut Connection) -> std::io::Result<()> {
         self.drawer.begin_batch();
         let mut batch = Vec::with_capacity(self.pipeline);
@@ -300,7 +300,7 @@ impl Client {
         let ending = match (&found, &sent.request.value) {
             (Ok(_), _) => Ending::Ok,
             (Err(_), None) => Ending::Fail,
-            // Without knowing the server's words, an error may come after the write was sent on.
+            // The error text is not interpreted here, and an error may come after the write was already forwarded.
             (Err(_), Some(_)) => Ending::Unknown,
         };
         let value = match (&sent.request.value, &found) {
@@ -358,7 +358,7 @@ impl Client {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(PartialEq, Eq)]
 enum ReadBack {
     Nothing,
@@ -373,7 +373,7 @@ impl ReadBack {
             Reply::BulkString(bytes) => {
                 name_of(bytes, size).map_or(ReadBack::Wrong, |name| ReadBack::Name(name.to_string()))
             }
-            // Q.GET answers with a list; the value is looked for in it.
+            // `Q.GET` replies with an array; search it for the value.
             Reply::Array(items) => {
                 let found = items.iter().map(|item| ReadBack::of(item, size));
                 found.into_iter().find(|found| matches!(found, ReadBack::Name(_))).unwrap_or(ReadBack::Nothing)

@@ -1,7 +1,7 @@
-//! Waiting for an instant more exactly than a millisecond.
+//! A timer with sub-millisecond precision, for scheduling open-loop requests.
 //!
-//! The runtime's timers turn once a millisecond, as long as a whole quorum write takes. A thread that sleeps until the
-//! earliest due instant and then rings is late by some tens of microseconds.
+//! Tokio's timers have a resolution of one millisecond, which is as long as a whole quorum write. A dedicated thread
+//! that sleeps until the earliest deadline and then wakes the task is only tens of microseconds late.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
-/// Rings clients awake. Its thread ends with the last handle.
+/// A handle to the timer thread, which exits when the last handle is dropped.
 #[derive(Clone)]
 pub(super) struct Pace {
     waiting: Arc<Waiting>,
@@ -25,7 +25,7 @@ struct Waiting {
 
 #[derive(Default)]
 struct Due {
-    /// By instant; the number tells apart what is due at once.
+    /// Pending deadlines, earliest first. The number distinguishes equal deadlines.
     queue: BinaryHeap<(Reverse<Instant>, u64)>,
     wakes: std::collections::BTreeMap<u64, Arc<Notify>>,
     next: u64,
@@ -40,14 +40,14 @@ impl Pace {
         Ok(Pace { waiting, alive: Arc::new(()) })
     }
 
-    /// Returns at `due`, or at once if it has passed.
+    /// Waits until `due`. Returns immediately if it has passed.
     pub(super) async fn until(&self, due: Instant) {
         if due <= Instant::now() {
             return;
         }
         let wake = Arc::new(Notify::new());
         {
-            let mut waiting = self.waiting.due.lock().expect("nobody panics with this lock");
+            let mut waiting = self.waiting.due.lock().expect("no thread panics while holding the timer lock");
             let number = waiting.next;
             waiting.next += 1;
             waiting.queue.push((Reverse(due), number));
@@ -61,7 +61,7 @@ impl Pace {
 impl Drop for Pace {
     fn drop(&mut self) {
         if Arc::strong_count(&self.alive) == 1 {
-            self.waiting.due.lock().expect("nobody panics with this lock").ended = true;
+            self.waiting.due.lock().expect("no thread panics while holding the timer lock").ended = true;
             self.waiting.changed.notify_one();
         }
     }
@@ -69,18 +69,19 @@ impl Drop for Pace {
 
 impl Waiting {
     fn ring(&self) {
-        let mut due = self.due.lock().expect("nobody panics with this lock");
+        let mut due = self.due.lock().expect("no thread panics while holding the timer lock");
         while !due.ended {
             let now = Instant::now();
             match due.queue.peek() {
-                None => due = self.changed.wait(due).expect("nobody panics with this lock"),
+                None => due = self.changed.wait(due).expect("no thread panics while holding the timer lock"),
                 Some((Reverse(instant), _)) if *instant > now => {
                     let left = *instant - now;
-                    due = self.changed.wait_timeout(due, left).expect("nobody panics with this lock").0;
+                    due =
+                        self.changed.wait_timeout(due, left).expect("no thread panics while holding the timer lock").0;
                 }
                 Some(_) => {
-                    let (_, number) = due.queue.pop().expect("seen above");
-                    due.wakes.remove(&number).expect("every place in the queue has somebody to wake").notify_one();
+                    let (_, number) = due.queue.pop().expect("the queue was just seen to be non-empty");
+                    due.wakes.remove(&number).expect("every queued deadline has a waiter").notify_one();
                 }
             }
         }

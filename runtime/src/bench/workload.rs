@@ -1,4 +1,4 @@
-//! Which request comes next: reads to writes, which key, which value.
+//! Request generation for the benchmark: chooses the operation, the key and the value.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -10,11 +10,11 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rand_distr::{Distribution as _, Zipf};
 
-/// How keys are chosen.
+/// The key distribution.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Distribution {
     Uniform,
-    /// The k-th key with a probability that falls as k to this power.
+    /// The probability of the k-th key is proportional to k to the power of minus this exponent.
     Zipf(f64),
 }
 
@@ -24,7 +24,9 @@ impl FromStr for Distribution {
         let zipf = || text.strip_prefix("zipf:")?.parse().ok().filter(|exponent| (0.0..=10.0).contains(exponent));
         match text {
             "uniform" => Ok(Distribution::Uniform),
-            _ => zipf().map(Distribution::Zipf).ok_or_else(|| format!("'{text}': write uniform, or zipf:1.1")),
+            _ => zipf().map(Distribution::Zipf).ok_or_else(|| {
+                format!("'{text}' is not a distribution; expected uniform, or zipf with an exponent such as zipf:1.1")
+            }),
         }
     }
 }
@@ -38,7 +40,7 @@ impl std::fmt::Display for Distribution {
     }
 }
 
-/// Reads to writes.
+/// The ratio of reads to writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mix {
     pub(super) reads: u32,
@@ -52,23 +54,23 @@ impl FromStr for Mix {
             let mix = Mix { reads: reads.parse().ok()?, writes: writes.parse().ok()? };
             (mix.reads.checked_add(mix.writes)? > 0).then_some(mix)
         });
-        parsed.ok_or_else(|| format!("'{text}': write reads to writes, such as 90:10"))
+        parsed.ok_or_else(|| format!("'{text}' is not a ratio of reads to writes, such as 90:10"))
     }
 }
 
-/// The core workloads of YCSB (Cooper et al., *Benchmarking Cloud Serving Systems with YCSB*, SoCC 2010, table 2). `e`
-/// scans ranges of keys, which the store cannot.
+/// The core YCSB workloads (Cooper et al., *Benchmarking Cloud Serving Systems with YCSB*, SoCC 2010, table 2).
+/// Workload `e` is missing because it needs range scans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
-    /// Half reads, half writes: a session store
+    /// 50% reads, 50% writes (session store)
     A,
-    /// 95 % reads: tags of photos
+    /// 95% reads (photo tagging)
     B,
-    /// Reads only: a cache of profiles
+    /// Reads only (user profile cache)
     C,
-    /// 95 % reads, mostly of what was written last; each write makes a new key: status updates
+    /// 95% reads, mostly of recent keys; each write inserts a new key (status updates)
     D,
-    /// Half reads, half reads followed by a write of the same key: records that users change
+    /// 50% reads, 50% read-modify-writes (user database)
     F,
 }
 
@@ -82,27 +84,27 @@ impl Workload {
         Mix { reads, writes }
     }
 
-    /// As far from even as the paper has it.
+    /// The skewed key distribution used in the paper.
     pub(super) const DISTRIBUTION: Distribution = Distribution::Zipf(0.99);
 }
 
-/// One request to make.
+/// One generated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     number: u64,
     pub(super) key: String,
-    /// What to write; none for a read.
+    /// The value to write; `None` for a read.
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// Keys that were there before or were written since, without a gap; all clients read from them.
+/// The contiguous range of keys that were preloaded or have since been inserted. All clients read from it.
 #[derive(Debug)]
 pub(super) struct Known {
-    /// All below this one can be read.
+    /// All keys below this number may be read.
     below: Cell<u64>,
-    /// The next new one.
+    /// The number of the next key to insert.
     next: Cell<u64>,
-    /// Written, and not below yet.
+    /// Inserted keys that are not yet contiguous with the readable range.
     ahead: RefCell<BTreeSet<u64>>,
 }
 
@@ -111,7 +113,8 @@ impl Known {
         Rc::new(Self { below: Cell::new(keys), next: Cell::new(keys), ahead: RefCell::default() })
     }
 
-    /// The write of a key has ended. One that failed leaves a key that reads may miss: better than none after it.
+    /// Records that the write of a key has completed. A failed write counts too: reads may then miss that key, but the
+    /// range keeps growing.
     fn written(&self, number: u64) {
         if number < self.below.get() {
             return;
@@ -124,7 +127,7 @@ impl Known {
     }
 }
 
-/// What one client asks for, drawn from its own stream.
+/// Generates one client's requests from its own random stream.
 pub(super) struct Drawer {
     rng: ChaCha8Rng,
     zipf: Option<Zipf<f64>>,
@@ -135,7 +138,8 @@ pub(super) struct Drawer {
     client: u32,
     written: u64,
     size: usize,
-    /// Keys that were read to be written: by the next batch, and by the one after it.
+    /// Keys awaiting the write of a read-modify-write. These are due in the current batch; `deferred_writes` holds
+    /// those for the next.
     owed: Vec<u64>,
     owed_later: Vec<u64>,
 }
@@ -147,7 +151,7 @@ impl Drawer {
         let zipf = match bench.dist {
             Distribution::Uniform => None,
             Distribution::Zipf(exponent) => {
-                Some(Zipf::new(bench.keys as f64, exponent).expect("keys and exponent were checked"))
+                Some(Zipf::new(bench.keys as f64, exponent).expect("the key count and the exponent were validated"))
             }
         };
         Drawer {
@@ -165,7 +169,7 @@ impl Drawer {
         }
     }
 
-    /// The answers to all requests so far are there.
+    /// Starts a new batch. All earlier requests have been answered, so their deferred writes become due.
     pub(super) fn begin_batch(&mut self) {
         self.owed.append(&mut self.owed_later);
     }
@@ -198,7 +202,7 @@ impl Drawer {
         }
     }
 
-    /// A request has ended, whichever way.
+    /// Records that a request has completed, with any outcome.
     pub(super) fn ended(&self, request: &Request) {
         if request.value.is_some() {
             self.known.written(request.number);
@@ -216,17 +220,17 @@ impl Drawer {
     }
 }
 
-/// The key of that number.
+/// Returns the key with the given number.
 pub(super) fn key(prefix: &str, number: u64) -> String {
     format!("{prefix}{number}")
 }
 
-/// The name of a client's n-th write.
+/// Returns the unique name of a client's n-th write.
 pub(super) fn name(client: u32, number: u64) -> String {
     format!("c{client}.{number}")
 }
 
-/// A value of `size` bytes that begins with its name.
+/// Builds a value of `size` bytes that starts with `name`.
 pub(super) fn value(name: &str, size: usize) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.push(b' ');
@@ -234,7 +238,7 @@ pub(super) fn value(name: &str, size: usize) -> Vec<u8> {
     bytes
 }
 
-/// The name in a value that [`value`] made with this size; `None` if a byte of it is wrong.
+/// Extracts the name from a value built by [`value`] with this size. Returns `None` if any byte is wrong.
 pub(super) fn name_of(bytes: &[u8], size: usize) -> Option<&str> {
     let at = bytes.iter().position(|byte| *byte == b' ')?;
     let name = std::str::from_utf8(&bytes[..at]).ok()?;

@@ -1,5 +1,7 @@
-//! `quorate check`: judge recorded histories, from our store or from anybody's. A thin shell around
-//! [`quorate_checker::run`]: it names the sources, draws the progress, prints the reports and picks the exit code.
+//! `quorate check`: checks histories recorded from Quorate or any other store.
+//!
+//! This is a thin wrapper around [`quorate_checker::run`]. It collects the sources, shows progress, prints the reports
+//! and selects the exit code.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,89 +24,92 @@ use super::files::{Files, STDIN};
 use super::units;
 use crate::html::history::Picture;
 
-/// Judge recorded histories: does some order explain every answer?
+/// Check recorded histories for linearizability or another consistency level
 #[derive(Args, Debug)]
 pub(crate) struct Check {
-    /// Histories, judged side by side: files, packed or not, folders of tests; - is stdin
+    /// Histories to check in parallel: files, archives or test directories; - reads stdin
     ///
-    /// A folder is judged by the first of history.edn, history.json, history.jsonl, history.csv, history.txt, jepsen.log,
-    /// test.jepsen that it holds. Packed with gzip, zstd, zip or tar, also both. What was guessed or passed over in reading is said.
+    /// For a directory, the first of these files that exists is checked: history.edn, history.json, history.jsonl,
+    /// history.csv, history.txt, jepsen.log, test.jepsen. Files may be packed with gzip, zstd, zip or tar, or be
+    /// compressed tar archives. Anything that was guessed or skipped while reading is reported.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// What the keys are: auto, register, cas, kv, multi-register, set, counter, queue; or a verdict with a name: set-full,
-    /// broadcast, unique-ids, kafka
+    /// Data model of the keys: auto, register, cas, kv, multi-register, set, counter, queue; or a workload checker:
+    /// set-full, broadcast, unique-ids, kafka
     ///
-    /// Those judge what the last reads show, not an order of the calls; set-full holds stale reads for wrong where --level
-    /// linearizable is given.
+    /// Workload checkers examine what the final reads return instead of searching for an order of the operations. With
+    /// --level linearizable, set-full also treats stale reads as violations.
     #[arg(long, default_value = "auto", value_parser = model, value_name = "MODEL")]
     model: ModelKind,
-    /// The promise to hold the history to: linearizable, sequential, causal, session, eventual; strongest names the
-    /// strongest that holds, shows why the next does not, and measures staleness [default: linearizable]
+    /// Consistency level to check: linearizable, sequential, causal, session, eventual; strongest reports the strongest
+    /// level that holds, shows why the next one fails, and measures staleness [default: linearizable]
     ///
-    /// Finer ones: causal-convergence, per-key-sequential, read-your-writes, monotonic-reads, monotonic-writes,
-    /// writes-follow-reads. With strongest the exit code is that of linearizable.
+    /// Finer-grained levels: causal-convergence, per-key-sequential, read-your-writes, monotonic-reads,
+    /// monotonic-writes, writes-follow-reads. With strongest, the exit code is the same as for linearizable.
     ///
-    /// Of transactions: read-uncommitted, read-committed, snapshot-isolation, repeatable-read, serializable, each also with
-    /// strong-session- or strict- in front. Transactions are held to strict-serializable unless this says otherwise.
+    /// For transactions: read-uncommitted, read-committed, snapshot-isolation, repeatable-read, serializable, each
+    /// optionally prefixed with strong-session- or strict-. The default for transactions is strict-serializable.
     #[arg(long, value_parser = level, value_name = "LEVEL")]
     level: Option<Asked>,
-    /// The form of the files: auto, jsonl, jepsen-edn, jepsen-json, jepsen-log (history.txt too), porcupine-kv, csv
-    #[arg(long, default_value = "auto", value_parser = form, value_name = "FORM")]
+    /// Input format: auto, jsonl, jepsen-edn, jepsen-json, jepsen-log (also for history.txt), porcupine-kv, csv
+    #[arg(long, default_value = "auto", value_parser = form, value_name = "FORMAT")]
     from: Form,
-    /// Names of the columns of a CSV file that has no line of names
+    /// Column names for a CSV file without a header line
     #[arg(long, value_name = "NAMES")]
     columns: Option<String>,
-    /// What orders events: their own order, which breaks ties of times; or times alone, for files merged from several
-    /// recorders, where what has one time is concurrent
-    #[arg(long, value_enum, value_name = "WHAT")]
+    /// How to order events: by their position in the file, which breaks ties between equal times; or by time alone, so
+    /// that events with equal times are concurrent (for files merged from several recorders)
+    #[arg(long, value_enum, value_name = "ORDER")]
     order: Option<OrderFlag>,
-    /// How a read that ended with nil is taken; what the form says by default (EDN and JSON of Jepsen: any)
+    /// How to interpret a read that returned nil; the default depends on the input format (any for Jepsen EDN and JSON)
     #[arg(long, value_enum, value_name = "MEANING")]
     nil: Option<NilFlag>,
-    /// How keys are told apart: values are [k v] tuples where every call's is one, always, or never
+    /// How to find the keys: treat values as [k v] tuples if every operation's value is one (auto), always (tuples), or
+    /// never (one)
     #[arg(long, value_enum, default_value_t = KeysFlag::Auto, value_name = "HOW")]
     keys: KeysFlag,
-    /// What every key holds before the first write: null, a number, or a text; what the form says by default
+    /// Initial value of every key: null, a number or a string; the default depends on the input format
     #[arg(long, value_name = "VALUE")]
     init: Option<String>,
-    /// What a failed compare-and-set tells: that the value was another one, unless its error says something else, or that
-    /// it never happened; what the form says by default
+    /// What a failed compare-and-set means: the key held another value, unless its error says otherwise (mismatch), or
+    /// the operation never happened (never); the default depends on the input format
     #[arg(long, value_enum, value_name = "MEANING")]
     failed_cas: Option<FailedCasFlag>,
-    /// What is assumed of registers in transactions: each key for itself is sequential, or linearizable, or nothing
+    /// What to assume about each register in transactions: nothing (free), or that it is sequential or linearizable on
+    /// its own
     #[arg(long, value_enum, default_value_t = RegistersFlag::Free, value_name = "HOW")]
     registers: RegistersFlag,
-    /// What each replica holds at the end, as JSON lines; judges convergence and lost writes too
+    /// Final state of each replica, as JSON lines; also checks for convergence and lost writes
     #[arg(long, value_name = "FILE")]
     dump: Option<PathBuf>,
-    /// How the replicas of that dump resolve concurrent writes
+    /// How the replicas in --dump resolve concurrent writes
     #[arg(long, value_enum, default_value_t = ConflictsFlag::Lww, requires = "dump", value_name = "HOW")]
     conflicts: ConflictsFlag,
-    /// Versions grow: an answer that carries an older one than was known before it was asked for is a violation
+    /// Require increasing versions: report a reply whose version is older than one already known when its request began
     #[arg(long)]
     versions_grow: bool,
-    /// Judge events as they come in, in the memory of what is open; our own form only
+    /// Check events as they arrive, keeping only open operations in memory; jsonl format only
     #[arg(long, conflicts_with_all = ["level", "dump", "minimize", "verify", "export_edn", "columns", "from", "model", "order", "nil", "keys", "versions_grow"])]
     stream: bool,
-    /// Make counterexamples of a search as small as single removals can
+    /// Shrink a counterexample found by search until no single operation can be removed
     #[arg(long)]
     minimize: bool,
-    /// Answer unknown rather than take longer; a stream may last as long as it comes
+    /// Time limit, after which the verdict is unknown; a stream may run for as long as input arrives
     #[arg(long, default_value = "60s", value_parser = units::duration, value_name = "TIME")]
     time: Duration,
-    /// Answer unknown rather than use more memory for reading and judging
+    /// Memory limit for reading and checking, beyond which the verdict is unknown
     #[arg(long, default_value = "2GiB", value_parser = units::size, value_name = "SIZE")]
     mem: u64,
-    /// Verify every verdict by its certificate, independently of the judge that found it
+    /// Verify every verdict against its certificate, independently of the algorithm that produced it
     #[arg(long)]
     verify: bool,
-    /// Write the history that was read to FILE, as Jepsen EDN; refused where it would not have the same verdict there
+    /// Export the history to FILE as Jepsen EDN; fails if the exported history would have a different verdict
     #[arg(long, value_name = "FILE")]
     export_edn: Option<PathBuf>,
-    /// Draw what was judged as a page for any browser: what is wrong, keys and clients, latency and rate
+    /// Write an HTML report to FILE, showing violations, keys and clients, latency and throughput
     #[arg(long, value_name = "FILE", conflicts_with = "stream")]
     html: Option<PathBuf>,
-    /// How large that page may be: what has no room is left out, and the page says so
+    /// Maximum size of the HTML report; content that does not fit is omitted, with a note
     #[arg(long, default_value = "5MB", value_parser = units::size, requires = "html", value_name = "SIZE")]
     html_budget: u64,
     #[command(flatten)]
@@ -125,9 +130,9 @@ enum OrderFlag {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum NilFlag {
-    /// It tells nothing
+    /// The read gives no information about the value
     Any,
-    /// Nothing was there
+    /// The key had no value
     Absent,
 }
 
@@ -147,19 +152,21 @@ enum RegistersFlag {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ConflictsFlag {
-    /// The last writer wins
+    /// Last writer wins
     Lww,
-    /// All are kept
+    /// All concurrent values are kept as siblings
     Siblings,
 }
 
-/// A form of histories; none is told by the content.
+/// A history format. `None` detects the format from the content.
 type Form = Option<HistoryFormat>;
 
 fn form(name: &str) -> Result<Form, String> {
     match HistoryFormat::from_name(name) {
         None if name == "auto" => Ok(None),
-        None => Err(format!("'{name}' is none of auto, jsonl, jepsen-edn, jepsen-json, jepsen-log, porcupine-kv, csv")),
+        None => Err(format!(
+            "unknown format '{name}'; expected auto, jsonl, jepsen-edn, jepsen-json, jepsen-log, porcupine-kv or csv"
+        )),
         form => Ok(form),
     }
 }
@@ -168,8 +175,8 @@ fn model(name: &str) -> Result<ModelKind, String> {
     let model = ModelKind::from_name(name);
     model.ok_or_else(|| {
         format!(
-            "'{name}' is none of auto, register, cas, kv, multi-register, set, counter, queue, set-full, broadcast, \
-             unique-ids, kafka"
+            "unknown model '{name}'; expected auto, register, cas, kv, multi-register, set, counter, queue, \
+             set-full, broadcast, unique-ids or kafka"
         )
     })
 }
@@ -178,8 +185,8 @@ fn level(name: &str) -> Result<Asked, String> {
     let level = Asked::from_name(name);
     level.ok_or_else(|| {
         format!(
-            "'{name}' is none of linearizable, sequential, causal, session, eventual, strongest, \
-             nor a level of transactions such as serializable"
+            "unknown level '{name}'; expected linearizable, sequential, causal, session, eventual, strongest or a \
+             transaction level such as serializable"
         )
     })
 }
@@ -188,10 +195,10 @@ impl Check {
     pub(crate) fn run(&self, console: &Console) -> Ended {
         let sources: Vec<Source> = self.files.iter().map(|file| Source::from_argument(file)).collect();
         if sources.iter().filter(|source| **source == Source::Stdin).count() > 1 {
-            return Err(Failure::usage("stdin can be read once"));
+            return Err(Failure::usage("stdin (-) can be given only once"));
         }
         if sources.len() > 1 && (self.export_edn.is_some() || self.dump.is_some() || self.html.is_some()) {
-            return Err(Failure::usage("--dump, --export-edn and --html belong to one history"));
+            return Err(Failure::usage("--dump, --export-edn and --html require exactly one history"));
         }
         Files::default()
             .reads(sources.iter().filter_map(Source::file))
@@ -277,7 +284,7 @@ impl Check {
     }
 }
 
-/// A value as flags name it: a number is a number, `null` is nothing, everything else is text.
+/// Parses a value given in a flag: an integer, `null` for no value, or otherwise a string.
 fn value(text: &str) -> Value {
     match text.parse::<i64>() {
         Ok(number) => Value::Int(number),
@@ -286,9 +293,9 @@ fn value(text: &str) -> Value {
     }
 }
 
-/// Writes the page of a judged history.
+/// Writes the HTML report for a checked history.
 fn draw(name: &str, found: &FileVerdict, file: &Path, bytes_max: u64) -> Result<(), Failure> {
-    let judged = found.judged.as_ref().expect("it was asked for");
+    let judged = found.judged.as_ref().expect("the checked history is kept when --html is given");
     let html = Picture { name, verdict: found.verdict, words: &found.text, judged, bytes_max }.html();
     let mut page = create(file)?;
     finish(page.write_all(html.as_bytes()).and_then(|()| page.flush()))
@@ -316,10 +323,11 @@ fn shown(report: &RunReport, console: &Console) -> String {
 fn exit(report: &RunReport) -> Exit {
     let code = report.exit_code();
     let row = Exit::TABLE.iter().find(|(_, of_row, _)| *of_row == code);
-    row.map(|(exit, ..)| *exit).expect("the checker ends in ways that stand in the table")
+    row.map(|(exit, ..)| *exit).expect("every checker exit code is in the exit code table")
 }
 
-/// SIGINT and SIGTERM end the judging, so that what is finished by then is printed; the second ends the process.
+/// Handles SIGINT and SIGTERM. The first signal stops the check, so that finished results are printed; the second
+/// terminates the process.
 struct Signals {
     stop: Arc<AtomicBool>,
     which: Arc<AtomicUsize>,
@@ -329,7 +337,7 @@ impl Signals {
     fn caught() -> Result<Self, Failure> {
         let signals = Signals { stop: Arc::default(), which: Arc::default() };
         for signal in [SIGINT, SIGTERM] {
-            let number = usize::try_from(signal).expect("signals are positive");
+            let number = usize::try_from(signal).expect("signal numbers are positive");
             flag::register_conditional_default(signal, Arc::clone(&signals.stop)).or_exit(Exit::Io)?;
             flag::register_usize(signal, Arc::clone(&signals.which), number).or_exit(Exit::Io)?;
             flag::register(signal, Arc::clone(&signals.stop)).or_exit(Exit::Io)?;
@@ -337,9 +345,10 @@ impl Signals {
         Ok(signals)
     }
 
-    /// What was found stays found; whatever is unknown is so because of the signal.
+    /// Returns the exit code. A violation or bug that was already found takes precedence; otherwise a signal determines
+    /// the code.
     fn exit(&self, judged: Exit) -> Exit {
-        let which = i32::try_from(self.which.load(Ordering::Relaxed)).expect("one of two");
+        let which = i32::try_from(self.which.load(Ordering::Relaxed)).expect("the value is 0 or a signal number");
         match (judged, which) {
             (Exit::Violation | Exit::Bug, _) => judged,
             (_, SIGINT) => Exit::Interrupted,
@@ -349,7 +358,7 @@ impl Signals {
     }
 }
 
-/// Draws how far it is: files done, and what is going on in the one that moved last.
+/// Shows the number of finished files, and the state of the file that most recently made progress.
 struct Watch(Mutex<(u64, super::console::Progress)>);
 
 impl Watch {
@@ -364,7 +373,7 @@ impl Watch {
         {
             return;
         }
-        let mut watch = self.0.lock().expect("drawing does not panic");
+        let mut watch = self.0.lock().expect("the progress display does not panic");
         let (done, bar) = &mut *watch;
         *done += u64::from(matches!(progress, Progress::Done(..)));
         bar.at(*done, || match progress {
@@ -373,7 +382,7 @@ impl Watch {
             }
             Progress::Reading(name, read, None) => format!("{name}: read {} MB", units::grouped(read / MEGABYTE)),
             Progress::Judging(name, operations) => {
-                format!("{name}: judging {} operations", units::grouped(operations as u64))
+                format!("{name}: checking {} operations", units::grouped(operations as u64))
             }
             Progress::Keys(name, keys, all) => {
                 format!("{name}: {} of {} keys", units::grouped(keys as u64), units::grouped(all as u64))
@@ -383,7 +392,7 @@ impl Watch {
     }
 
     fn end(self) {
-        let (_, bar) = self.0.into_inner().expect("drawing does not panic");
+        let (_, bar) = self.0.into_inner().expect("the progress display does not panic");
         bar.end();
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate completion SHELL`: a script that completes commands and flags.
+//! `quorate completion SHELL`: prints a shell completion script.
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
@@ -8,7 +8,7 @@ use super::exit::{Ended, Exit};
 /// Print a completion script for a shell
 #[derive(Args, Debug)]
 pub(crate) struct Completion {
-    /// For which shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 

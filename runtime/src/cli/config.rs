@@ -1,4 +1,4 @@
-//! `quorate config new`: the files that a cluster begins with.
+//! `quorate config new`: generates the configuration files for a new cluster.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
@@ -14,7 +14,7 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 
-/// Write the configuration of a new cluster
+/// Generate configuration files
 #[derive(Args, Debug)]
 pub(crate) struct Config {
     #[command(subcommand)]
@@ -26,27 +26,27 @@ enum Action {
     New(New),
 }
 
-/// Write one configuration file for each member of a new cluster, ready to run
+/// Write a ready-to-run configuration file for each member of a new cluster
 ///
-/// Where members are reached from other machines, a password for clients, a token for the status page and a secret of the
-/// members are written too: each machine gets these files beside its own.
+/// If the members are reachable from other machines, this also writes a client password, an admin token for the status
+/// page and a shared secret for the members. Copy these files to each machine, next to its configuration file.
 #[derive(Args, Debug)]
 struct New {
-    /// Every member by its name and the address that the others reach it at; names may be left out
+    /// Comma-separated members, each with its name and the address at which the others reach it; names are optional
     #[arg(long, required = true, value_delimiter = ',', value_name = "NAME=HOST")]
     members: Vec<Member>,
-    /// The cluster's name
+    /// Name of the cluster
     #[arg(long, default_value = "quorate", value_name = "NAME")]
     cluster: String,
-    /// The folder to write to
+    /// Output directory
     #[arg(long, default_value = ".", value_name = "DIR")]
     out: PathBuf,
-    /// Write over configuration files that are there; a password and a token are kept
+    /// Overwrite existing configuration files; existing secrets are kept
     #[arg(long)]
     force: bool,
 }
 
-/// `n1=10.0.0.1`, or an address alone.
+/// A member on the command line: `n1=10.0.0.1`, or only an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
     name: Option<String>,
@@ -59,12 +59,13 @@ impl FromStr for Member {
         let (name, host) = text.split_once('=').map_or((None, text), |(name, host)| (Some(name.to_owned()), host));
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() || name.as_ref().is_some_and(String::is_empty) {
-            return Err("write a name and an address, such as n1=10.0.0.1".to_owned());
+            return Err("expected a name and an address, such as n1=10.0.0.1".to_owned());
         }
-        // An IPv6 address has more than one colon.
+        // A colon is allowed only as part of an IPv6 address.
         if bare.contains(':') && bare.parse::<std::net::Ipv6Addr>().is_err() {
             return Err(
-                "write the address without a port; ports stand in the files and can be changed there".to_owned()
+                "give the address without a port; ports are set in the generated files and can be changed there"
+                    .to_owned(),
             );
         }
         Ok(Member { name, host: bare.to_owned() })
@@ -86,7 +87,7 @@ impl New {
             (name, member.host.clone())
         });
         let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
-            .map_err(|problems| Failure::usage(format!("no such cluster can be: {problems}")))?;
+            .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
         let path = |name: &str| self.place(&format!("{name}.toml"));
         let there: Vec<String> = cluster
             .members()
@@ -97,7 +98,8 @@ impl New {
         if !there.is_empty() {
             let there = there.join(", ");
             return Err(Failure::usage(format!(
-                "{there}: there already, and nothing was written; --force writes over it, --out DIR writes elsewhere"
+                "{there}: already exists; nothing was written. Use --force to overwrite, or --out DIR to write \
+                 elsewhere"
             )));
         }
         let secrets = if cluster.needs_secrets() { &SECRETS[..] } else { &[] };
@@ -129,15 +131,15 @@ impl New {
         Ok(Exit::Ok)
     }
 
-    /// Where a file is written, as a person would type it.
+    /// Returns the output path of a file, without a leading `./`.
     fn place(&self, file: &str) -> PathBuf {
         if self.out == Path::new(".") { PathBuf::from(file) } else { self.out.join(file) }
     }
 
-    /// What was written, and what to do with it.
+    /// Describes the files that were written and how to start the cluster.
     fn told(&self, cluster: &NewCluster, secrets: &[(PathBuf, &str, &str)]) -> String {
         let tolerated = match cluster.failures_tolerated() {
-            0 => "none may fail".to_owned(),
+            0 => "no member may fail".to_owned(),
             failures => format!("any {failures} may fail"),
         };
         let count = cluster.members().count();
@@ -150,11 +152,11 @@ impl New {
             lines.push(format!("  {}  {state}{what}", file.display()));
         }
         if !secrets.is_empty() {
-            lines.push("each machine gets its own file and both secrets, in one folder".to_owned());
+            lines.push("copy each member's file and all the secret files into one directory on its machine".to_owned());
         }
         let (first, _) = cluster.members().next().expect("a cluster has members");
         let serve = format!("quorate serve --config {}", self.place(&format!("{first}.toml")).display());
-        lines.push(format!("first start, every member with its own file:  {serve} --set cluster.bootstrap=true"));
+        lines.push(format!("first start, on every member with its own file:  {serve} --set cluster.bootstrap=true"));
         lines.push(format!("every later start:  {serve}"));
         lines.join("\n") + "\n"
     }
@@ -163,7 +165,7 @@ impl New {
 fn write(path: &Path, text: &str, is_forced: bool) -> anyhow::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true);
-    // What has come there since it was looked for is not written over either.
+    // `create_new` also protects a file that appeared after the earlier check.
     if is_forced {
         options.create(true).truncate(true)
     } else {
@@ -173,23 +175,24 @@ fn write(path: &Path, text: &str, is_forced: bool) -> anyhow::Result<()> {
     written.with_context(|| path.display().to_string())
 }
 
-/// What is written where other machines reach a member.
+/// The secret files, with their descriptions, for clusters that are reachable from other machines.
 const SECRETS: [(&str, &str); 3] = [
-    (PASSWORD_FILE, "the password of all clients"),
-    (TOKEN_FILE, "opens the status page to other machines"),
-    (SECRET_FILE, "what members share, and nobody else"),
+    (PASSWORD_FILE, "the password for all clients"),
+    (TOKEN_FILE, "the admin token, for remote access to the status page"),
+    (SECRET_FILE, "the shared secret, for members only"),
 ];
 
-/// Letters of a secret: nobody takes one for another.
+/// The alphabet for secrets, without characters that are easily confused.
 const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// 160 bits.
+/// Length of a secret in characters, which gives 160 bits.
 const SECRET_LETTERS: usize = 32;
 
-/// Writes a new secret for its owner only. False where there is one: somebody may know it.
+/// Writes a new random secret, readable only by its owner. Returns `false` and keeps the file if it exists, because the
+/// secret may be in use.
 fn write_secret(path: &Path) -> anyhow::Result<bool> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut drawn = [0; SECRET_LETTERS];
-    getrandom::fill(&mut drawn).context("the system gives no random numbers")?;
+    getrandom::fill(&mut drawn).context("cannot get random numbers from the operating system")?;
     let secret = drawn.map(|byte| char::from(LETTERS[usize::from(byte) % LETTERS.len()]));
     let line: String = secret.into_iter().chain(['\n']).collect();
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {

@@ -1,7 +1,7 @@
-//! What goes where: results to stdout, progress and diagnostics to stderr.
+//! Console output: results go to stdout, progress and diagnostics to stderr.
 //!
-//! Colour follows `--color`, then `NO_COLOR`, then `CLICOLOR_FORCE`, then whether the stream is a terminal. A progress
-//! bar is drawn on a terminal only; elsewhere one line every ten seconds says how far it is.
+//! Colour is selected by `--color`, then `NO_COLOR`, then `CLICOLOR_FORCE`, then by whether the stream is a terminal.
+//! The progress bar appears only on a terminal; otherwise a progress line is printed every ten seconds.
 
 use std::fmt::{Display, Write as _};
 use std::fs::File;
@@ -18,33 +18,33 @@ use quorate_console::stderr;
 
 use super::exit::{Exit, Failure, OrExit};
 
-/// Flags that every command has.
+/// Flags shared by all commands.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Globals {
-    /// Form of the result on stdout
-    #[arg(long, global = true, value_enum, default_value_t = Format::Text, help_heading = "Everywhere")]
+    /// Output format for the result on stdout
+    #[arg(long, global = true, value_enum, default_value_t = Format::Text, help_heading = "Global options")]
     pub(crate) format: Format,
-    /// Say less: no progress, no notes
-    #[arg(short, long, global = true, conflicts_with = "verbose", help_heading = "Everywhere")]
+    /// Suppress progress and notes
+    #[arg(short, long, global = true, conflicts_with = "verbose", help_heading = "Global options")]
     pub(crate) quiet: bool,
-    /// Say more; twice for more still
-    #[arg(short, long, global = true, action = clap::ArgAction::Count, help_heading = "Everywhere")]
+    /// Print more detail; repeat for even more
+    #[arg(short, long, global = true, action = clap::ArgAction::Count, help_heading = "Global options")]
     pub(crate) verbose: u8,
-    /// When to colour; NO_COLOR and CLICOLOR_FORCE are kept
-    #[arg(long, global = true, value_enum, default_value_t = When::Auto, value_name = "WHEN", help_heading = "Everywhere")]
+    /// When to use colour; auto respects NO_COLOR and CLICOLOR_FORCE
+    #[arg(long, global = true, value_enum, default_value_t = When::Auto, value_name = "WHEN", help_heading = "Global options")]
     pub(crate) color: When,
-    /// Draw no progress bar (automatic where stderr is no terminal or CI=true)
-    #[arg(long, global = true, help_heading = "Everywhere")]
+    /// Disable the progress bar (implied if stderr is not a terminal or CI=true)
+    #[arg(long, global = true, help_heading = "Global options")]
     pub(crate) no_progress: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people
+    /// Human-readable text
     Text,
     /// One JSON document
     Json,
-    /// One JSON object per line, as things happen
+    /// One JSON object per line, printed as events occur
     Jsonl,
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum When {
     Never,
 }
 
-/// Where a result is written instead of stdout.
+/// The optional file that receives the result instead of stdout.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ResultFile {
     /// Write the result to FILE instead of stdout
@@ -63,7 +63,7 @@ pub(crate) struct ResultFile {
     pub(crate) output: Option<PathBuf>,
 }
 
-/// The two streams of a command, and how to write to them.
+/// A command's stdout and stderr, with their output settings.
 #[derive(Debug)]
 pub(crate) struct Console {
     pub(crate) format: Format,
@@ -87,19 +87,19 @@ impl Console {
         }
     }
 
-    /// A note for whoever watches; never part of the result.
+    /// Prints an informational note to stderr, unless `--quiet` is set.
     pub(crate) fn note(&self, line: impl Display) {
         if !self.quiet {
             tell(format_args!("{line}\n"));
         }
     }
 
-    /// A warning or an error: said even when quiet.
+    /// Prints a warning or an error to stderr, even with `--quiet`.
     pub(crate) fn complain(&self, word: &str, line: impl Display) {
         tell(format_args!("{}: {line}\n", paint(self.stderr_color, word, AnsiColor::Red)));
     }
 
-    /// Colours a verdict word of a line for stdout: green at an `OK`, red at a `FAIL`.
+    /// Colours the verdict at the start of a stdout line, such as `OK` in green and `FAIL` in red.
     pub(crate) fn verdict(&self, line: &str) -> String {
         let color = match line.split(' ').next() {
             Some("OK") => AnsiColor::Green,
@@ -111,7 +111,7 @@ impl Console {
         format!("{}{rest}", paint(self.stdout_color, word, color))
     }
 
-    /// The stream for the result.
+    /// Opens the writer for the result: the output file, or stdout.
     pub(crate) fn result(&self, file: &ResultFile) -> Result<Box<dyn Write>, Failure> {
         match &file.output {
             Some(path) => create(path),
@@ -119,7 +119,7 @@ impl Console {
         }
     }
 
-    /// The same, for results that threads write one after the other.
+    /// Like [`Self::result_writer`], but the writer can be shared between threads.
     pub(crate) fn result_from_threads(&self, file: &ResultFile) -> Result<Box<dyn Write + Send>, Failure> {
         match &file.output {
             Some(path) => Ok(Box::new(open(path)?)),
@@ -127,19 +127,19 @@ impl Console {
         }
     }
 
-    /// Writes one result to stdout or the named file.
+    /// Writes a complete result to the output file or stdout.
     pub(crate) fn print(&self, file: &ResultFile, text: &str) -> Result<(), Failure> {
         let mut out = self.result(file)?;
         finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
     }
 
-    /// A progress line for work of a known length.
+    /// Creates a progress indicator for `length` units of work.
     pub(crate) fn progress(&self, length: u64, unit: &'static str) -> Progress {
         let bar = if self.bar { ProgressBar::new(length) } else { ProgressBar::hidden() };
         if self.bar {
             bar.set_draw_target(ProgressDrawTarget::term_like_with_hz(Box::new(Terminal::default()), 10));
             let style = ProgressStyle::with_template(" {prefix} {bar:20} {pos}/{len}  {elapsed}  {msg}");
-            bar.set_style(style.expect("a fixed template").progress_chars("██░"));
+            bar.set_style(style.expect("the progress bar template is valid").progress_chars("██░"));
             bar.set_prefix(unit);
         }
         let plain = !self.bar && !self.quiet;
@@ -147,10 +147,10 @@ impl Console {
     }
 }
 
-/// Without a terminal, one line this often.
+/// Interval between progress lines when there is no progress bar.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How far a piece of work is.
+/// A progress indicator: a bar on a terminal, periodic lines otherwise.
 #[derive(Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
@@ -162,7 +162,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// So many are done; `message` says more.
+    /// Sets the number of completed units. `message` supplies additional detail.
     pub(crate) fn at(&mut self, done: u64, message: impl FnOnce() -> String) {
         if !self.plain {
             self.bar.set_position(done);
@@ -176,7 +176,7 @@ impl Progress {
         }
     }
 
-    /// Prints lines above the bar.
+    /// Runs `print` with the bar hidden, so that its output appears above the bar.
     pub(crate) fn above(&self, print: impl FnOnce()) {
         self.bar.suspend(print);
     }
@@ -186,20 +186,19 @@ impl Progress {
     }
 }
 
-/// Says something to whoever watches, as it stands. A reader that is gone or has stopped reading ends and holds up
-/// nothing.
+/// Prints text verbatim to stderr. A closed or stalled reader causes no error and does not hold up the command.
 pub(crate) fn tell(text: impl Display) {
     stderr::stderr().say(text.to_string());
 }
 
-/// Shows a line of a result that goes on also when nobody reads it any more (`| head`).
+/// Prints one line to stdout, for a command that continues after its reader has exited (`| head`).
 pub(crate) fn print_line(line: impl Display) {
-    // What is written of a result as a whole says at its end whether it could be.
+    // Ignore the error here: writing the final result reports any failure.
     let _ = writeln!(io::stdout().lock(), "{line}");
 }
 
-/// The terminal that a progress bar is drawn on, behind the side channel: one that stands still (Ctrl-S) holds up
-/// nothing.
+/// The progress bar's terminal. It writes through the stderr queue, so a paused terminal (Ctrl-S) does not block the
+/// command.
 #[derive(Debug, Default)]
 struct Terminal {
     drawn: Mutex<String>,
@@ -210,7 +209,7 @@ impl Terminal {
         write!(self.drawn.lock().unwrap_or_else(PoisonError::into_inner), "{text}").map_err(io::Error::other)
     }
 
-    /// Moves the cursor by so many places: `A` up, `B` down, `C` right, `D` left.
+    /// Moves the cursor by `count` cells: `A` up, `B` down, `C` right, `D` left.
     fn travel(&self, places: usize, direction: char) -> io::Result<()> {
         if places == 0 { Ok(()) } else { self.draw(format_args!("\x1b[{places}{direction}")) }
     }
@@ -248,7 +247,7 @@ impl TermLike for Terminal {
     }
 }
 
-/// A file for output, with its folder.
+/// Creates an output file and its parent directories.
 pub(crate) fn create(path: &Path) -> Result<Box<dyn Write>, Failure> {
     Ok(Box::new(open(path)?))
 }
@@ -260,7 +259,7 @@ fn open(path: &Path) -> Result<BufWriter<File>, Failure> {
     Ok(BufWriter::new(file))
 }
 
-/// A reader that has gone (`| head`) is no failure of ours.
+/// Converts a write result into a command result. A closed pipe (`| head`) is not an error.
 pub(crate) fn finish(written: io::Result<()>) -> Result<(), Failure> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

@@ -1,9 +1,10 @@
-//! Where this program's own file is, for commands that start it again.
+//! Locates the running executable, for commands that spawn it again.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Its file; where that was replaced meanwhile, as a build does, the one that this process still runs.
+/// Returns the path of this executable. If the file has since been replaced, for example by a build, returns a path to
+/// the image that this process is running.
 pub(crate) fn path() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let running = PathBuf::from("/proc/self/exe");

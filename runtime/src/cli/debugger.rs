@@ -1,7 +1,7 @@
-//! `quorate replay --interactive`: a run walked through by commands, one on each line of stdin.
+//! `quorate replay --interactive`: a time-travel debugger that reads one command per line from stdin.
 //!
-//! Works as well from a pipe as from a terminal: a prompt appears on a terminal only, answers go to stdout, complaints to
-//! stderr, and an empty line repeats the last command. Going back is cheap, since earlier worlds are kept.
+//! It works from a pipe as well as from a terminal: the prompt appears only on a terminal, results go to stdout and
+//! errors to stderr. An empty line repeats the last command. Stepping back is cheap because earlier states are kept.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -15,31 +15,24 @@ use super::exit::{Ended, Exit, Failure, OrExit, words};
 use super::files::Files;
 use super::{units, version};
 
-/// Fields of one node that are told at most.
+/// Maximum number of changed fields shown per node.
 const CHANGES_MAX: usize = 40;
 
-const HELP: &str = "\
-step [N]         the next event, or the next N
-back [N]         one event back, or N
-until PLACE      forward or back to event 812, or forward to 1.5s of virtual time
-break EXPR       stop after an event that fits, such as: event=deliver & node=n2 & kind=Store
-                 terms: event= node= message= kind= op= fault= mark=
-breaks           the conditions, by number
-clear [N]        forget a condition, or all
-go               on to the next stop, or to the end
-show             where the run is, and what comes next
-show n2          the whole state of a node
-show key K       what each node holds of a key, and what is on its way
-changes          what the last event changed in the nodes
-show report      what the run has come to
-save FILE        write a snapshot: quorate replay FILE.snap goes on from here
-quit";
+const HELP: &str = "step [N]         run the next event, or the next N\nback [N]         go back one event, or N\nuntil POSITION   \
+     go to an event such as 812, or forward to a virtual time such as 1.5s\nbreak EXPR       stop after a matching \
+     event, such as: event=deliver & node=n2 & kind=Store\n                 \
+     terms: event= node= message= kind= op= fault= mark=\nbreaks           list the breakpoints with their \
+     numbers\nclear [N]        remove breakpoint N, or all breakpoints\ngo               run to the next \
+     breakpoint, or to the end\nshow             show the current position and the next event\nshow n2          \
+     show the full state of a node\nshow key K       show each node's data for a key, and the messages in flight \
+     for it\nchanges          show what the last event changed in the nodes\nshow report      show the verdict so \
+     far\nsave FILE        save a snapshot; quorate replay FILE.snap continues from it\nquit";
 
-/// An event by its number, or a virtual time.
+/// A position in a run: an event number or a virtual time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     Step(u64),
-    /// In microseconds.
+    /// Virtual time, in microseconds.
     Time(u64),
 }
 
@@ -48,14 +41,14 @@ impl FromStr for Place {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.parse() {
             Ok(step) => Ok(Place::Step(step)),
-            Err(_) => units::duration(text)
-                .map(|time| Place::Time(time.as_micros() as u64))
-                .map_err(|_| format!("'{text}' is no place in a run; write an event's number, or a time such as 1.5s")),
+            Err(_) => units::duration(text).map(|time| Place::Time(time.as_micros() as u64)).map_err(|_| {
+                format!("'{text}' is not a position in a run; expected an event number, or a time such as 1.5s")
+            }),
         }
     }
 }
 
-/// Walks to a place; forward only where it is a time.
+/// Moves to a position. A time can be reached only by moving forward.
 pub(crate) fn walk_to(journey: &mut Journey, place: Place) -> Halt {
     match place {
         Place::Step(step) => journey.go_to(step.min(EVENTS_MAX)),
@@ -63,22 +56,22 @@ pub(crate) fn walk_to(journey: &mut Journey, place: Place) -> Halt {
     }
 }
 
-/// Where a run is, in a line or two.
+/// Describes the current position, any violations and the next event.
 pub(crate) fn whereabouts(session: &Session) -> String {
     let (events, now) = (session.events(), session.now());
     let mut text =
         format!("after event {events}  {}.{:06}s  q:{:016x}\n", now / 1_000_000, now % 1_000_000, session.digest());
     for violation in session.violations() {
-        text += &format!("broken  {}: {}\n", violation.property.name(), violation.words);
+        text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
     }
     match session.next_moment() {
         Some(moment) => text += &format!("next {moment}\n"),
-        None => text += "the run is over\n",
+        None => text += "the run has ended\n",
     }
     text
 }
 
-/// Writes the whole world down.
+/// Saves a snapshot of the session and returns its size in bytes.
 pub(crate) fn save(session: &Session, file: &Path) -> Result<usize, Failure> {
     let bytes = session.save(version::core());
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty()) {
@@ -89,7 +82,7 @@ pub(crate) fn save(session: &Session, file: &Path) -> Result<usize, Failure> {
     Ok(bytes.len())
 }
 
-/// What a line of input comes to.
+/// The result of one debugger command.
 enum Answer {
     Text(String),
     Complaint(String),
@@ -103,7 +96,7 @@ struct Walk {
     inputs: Files,
 }
 
-/// Takes commands until the input ends. The exit code is the run's, as far as it has come.
+/// Executes commands until the input ends. The exit code reflects the run up to the current position.
 pub(crate) fn interact(journey: Journey, conditions: Vec<(String, Condition)>, inputs: Files) -> Ended {
     let mut walk = Walk { journey, conditions, inputs };
     let prompt = io::stdin().is_terminal();
@@ -141,7 +134,7 @@ impl Walk {
             "" => Answer::Text(String::new()),
             "step" | "s" => match number() {
                 Ok(count) => Answer::Text(self.step(count)),
-                Err(_) => Answer::Complaint(format!("'{rest}' is no number of steps")),
+                Err(_) => Answer::Complaint(format!("'{rest}' is not a valid number of steps")),
             },
             "back" | "b" => match number() {
                 Ok(count) => {
@@ -149,7 +142,7 @@ impl Walk {
                     self.journey.go_to(at.saturating_sub(count).max(first));
                     self.here()
                 }
-                Err(_) => Answer::Complaint(format!("'{rest}' is no number of steps")),
+                Err(_) => Answer::Complaint(format!("'{rest}' is not a valid number of steps")),
             },
             "until" | "u" => match rest.parse() {
                 Ok(place) => {
@@ -185,7 +178,7 @@ impl Walk {
             },
             "help" | "?" => Answer::Text(format!("{HELP}\n")),
             "quit" | "q" => Answer::Quit,
-            _ => Answer::Complaint(format!("'{line}' is no command; there are\n{HELP}")),
+            _ => Answer::Complaint(format!("unknown command '{line}'; the commands are:\n{HELP}")),
         }
     }
 
@@ -214,12 +207,12 @@ impl Walk {
         match rest.parse::<usize>() {
             _ if rest.is_empty() => self.conditions.clear(),
             Ok(number @ 1..) if number <= self.conditions.len() => drop(self.conditions.remove(number - 1)),
-            Ok(_) | Err(_) => return Answer::Complaint(format!("there is no condition '{rest}'")),
+            Ok(_) | Err(_) => return Answer::Complaint(format!("no breakpoint '{rest}'")),
         }
         Answer::Text(String::new())
     }
 
-    /// The fields of each node that are not what they were one event before.
+    /// Lists the fields of each node that the last event changed.
     fn changes(&self) -> Answer {
         let (now, mut before) = (self.journey.session(), self.journey.clone());
         before.go_to(now.events().saturating_sub(1).max(before.first()));
@@ -232,7 +225,7 @@ impl Walk {
                 text += &format!("{node} {path}: {} → {}\n", or_nothing(left), or_nothing(right));
             }
         }
-        Answer::Text(if text.is_empty() { "no node has changed\n".to_owned() } else { text })
+        Answer::Text(if text.is_empty() { "no node changed\n".to_owned() } else { text })
     }
 
     fn show(&self, rest: &str) -> Answer {
@@ -245,24 +238,24 @@ impl Walk {
                 let verdict = match report.verdict {
                     VerdictWord::Ok => "ok",
                     VerdictWord::Violation => "violation",
-                    VerdictWord::Unknown => "not over yet",
+                    VerdictWord::Unknown => "not finished",
                 };
                 let operations = report.history.len();
-                let mut text = format!("{verdict}  {} events  {operations} operations begun\n", report.events);
+                let mut text = format!("{verdict}  {} events  {operations} operations started\n", report.events);
                 for violation in &report.violations {
-                    text += &format!("broken  {}: {}\n", violation.property.name(), violation.words);
+                    text += &format!("violated  {}: {}\n", violation.property.name(), violation.words);
                 }
                 Answer::Text(text)
             }
             (key, _) if key.starts_with("key ") => match session.key(key["key ".len()..].trim()) {
                 Some(lines) => Answer::Text(lines.join("\n") + "\n"),
-                None => Answer::Complaint("no operation of this run has that key".to_owned()),
+                None => Answer::Complaint("no operation in this run uses that key".to_owned()),
             },
             (_, Some(node)) if node.0 >= 1 && node.0 <= session.nodes() => {
                 let state = session.node(node).unwrap_or_else(|| "down".to_string());
                 Answer::Text(format!("== {node} after event {}\n{state}\n", session.events()))
             }
-            _ => Answer::Complaint(format!("'{rest}' cannot be shown; show, show n1, show key K, or show report")),
+            _ => Answer::Complaint(format!("cannot show '{rest}'; use show, show n1, show key K or show report")),
         }
     }
 }

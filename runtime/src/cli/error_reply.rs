@@ -1,4 +1,4 @@
-//! How a process ends that a node has refused something.
+//! Maps a node's error replies to exit codes.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use quorate_server::client::Connection;
 
 use crate::cli::exit::{Exit, Failure, OrExit};
 
-/// How the process ends after these words of a refusal: some pass by themselves.
+/// Returns the exit code for an error reply, based on its prefix. Errors other than usage and authentication errors
+/// count as temporary.
 pub(crate) fn exit_of(refusal: &str) -> Exit {
     match refusal.split(' ').next() {
         Some("NOAUTH" | "WRONGPASS") => Exit::Permission,
@@ -15,7 +16,7 @@ pub(crate) fn exit_of(refusal: &str) -> Exit {
     }
 }
 
-/// Says the password.
+/// Authenticates the connection, failing with `Exit::Permission` if the password is rejected.
 pub(crate) async fn authenticate(
     connection: &mut Connection,
     password: &[u8],

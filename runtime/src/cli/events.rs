@@ -1,4 +1,4 @@
-//! A run told event by event: `quorate trace show TRACE --events`, and `quorate replay -v`.
+//! Prints a run event by event, for `quorate trace show TRACE --events` and `quorate replay -v`.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -13,27 +13,27 @@ use super::console::{Console, Format, finish};
 use super::exit::Failure;
 use super::units;
 
-/// Which events are told.
+/// Flags that select the events to print.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Wanted {
-    /// Tell the whole run, event by event: what arrives, what follows from it, what is lost
+    /// Print every event of the run: what is delivered, what it causes and what is lost
     #[arg(long)]
     pub(crate) events: bool,
-    /// Only events of this kind: a kind of message such as Store, or deliver, sync, begin, op, answer, ...
+    /// Show only events of this kind: a message type such as Store, or deliver, sync, begin, op, answer, ...
     #[arg(long, value_name = "KIND", requires = "events")]
     kind: Vec<String>,
-    /// Only from this virtual time on, such as 1.2s
+    /// Show only events at or after this virtual time, such as 1.2s
     #[arg(long, value_name = "TIME", value_parser = units::duration, requires = "events")]
     from: Option<std::time::Duration>,
-    /// Only up to this virtual time
+    /// Show only events at or before this virtual time
     #[arg(long, value_name = "TIME", value_parser = units::duration, requires = "events")]
     to: Option<std::time::Duration>,
-    /// Only what belongs to this operation or message, such as op41 or 'n1>n2/Store#4'
+    /// Show only events related to this operation or message, such as op41 or 'n1>n2/Store#4'
     #[arg(long, value_name = "ID", value_parser = thread, requires = "events")]
     follow: Option<Thread>,
 }
 
-/// What is followed through a run.
+/// The operation or message selected by `--follow`.
 #[derive(Clone, Debug)]
 enum Thread {
     Op(u32),
@@ -44,17 +44,19 @@ fn thread(text: &str) -> Result<Thread, String> {
     if let Some(op) = text.strip_prefix("op").and_then(|number| number.trim_start_matches(['=', ' ']).parse().ok()) {
         return Ok(Thread::Op(op));
     }
-    text.parse().map(Thread::Message).map_err(|_| format!("'{text}' is neither; write op41 or 'n1>n2/Store#4'"))
+    text.parse().map(Thread::Message).map_err(|_| {
+        format!("'{text}' is not an operation or a message; expected a name such as op41 or 'n1>n2/Store#4'")
+    })
 }
 
-/// What else is asked of an event.
+/// Additional event filters by node and key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct About<'a> {
     pub(crate) node: Option<NodeId>,
     pub(crate) key: Option<&'a str>,
 }
 
-/// The requests that belong to what is followed, as far as the run has shown them.
+/// The requests seen so far that belong to the followed operation or message.
 #[derive(Default)]
 struct Followed(BTreeSet<String>);
 
@@ -66,7 +68,7 @@ impl Followed {
             Thread::Message(name) => moment.message.as_ref() == Some(name),
         };
         match thread {
-            // Only what the node does for the operation itself: it may have much else to do.
+            // Track only the requests made for the operation itself; the node may also be doing unrelated work.
             Thread::Op(_) if is_its => self.0.extend(deeds.iter().filter_map(|deed| deed.request.clone())),
             Thread::Message(name) => {
                 let sent = deeds.iter().filter(|deed| deed.message.as_ref() == Some(name));
@@ -88,7 +90,7 @@ impl Wanted {
             moment.event == kind || moment.message.as_ref().is_some_and(|message| message.kind == *kind)
         };
         is_followed
-            // What is idle is told only by name.
+            // Idle events are shown only if `--kind` selects them.
             && if self.kind.is_empty() { !told.is_idle() } else { self.kind.iter().any(of_kind) }
             && self.from.is_none_or(|from| moment.at >= micros(from))
             && self.to.is_none_or(|to| moment.at <= micros(to))
@@ -96,7 +98,7 @@ impl Wanted {
             && about.key.is_none_or(|key| told.names_key(key))
     }
 
-    /// Tells a run up to so many events: as lines, or as one JSON document.
+    /// Prints the matching events among the first `until`, as lines or as one JSON document.
     pub(crate) fn tell(
         &self,
         mut session: Session,
@@ -123,7 +125,7 @@ impl Wanted {
             finish(write!(out, "{before}{line}"))?;
             before = between;
         }
-        // Where nothing was told the document has not begun.
+        // If no event matched, the document's header has not been written yet.
         let begun = if before == head { head } else { "" };
         finish(write!(out, "{begun}{tail}").and_then(|()| out.flush()))
     }

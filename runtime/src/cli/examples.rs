@@ -1,15 +1,15 @@
-//! What people type: a few lines under each help page, in one table.
+//! The usage examples shown at the end of each command's help.
 
 use clap::Command;
 
-/// A command, and lines with what they do.
+/// For each command path, its example command lines with their descriptions.
 const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "sim",
         &[
-            ("quorate sim --seeds 0..10000", "judge ten thousand runs"),
-            ("quorate sim --scenario unsafe-quorum --seeds 0..20", "see it fail on purpose"),
-            ("quorate sim --seed 0x1b2c --shrink 60s", "one run, made small if it fails"),
+            ("quorate sim --seeds 0..10000", "check ten thousand simulated runs"),
+            ("quorate sim --scenario unsafe-quorum --seeds 0..20", "run a scenario that is meant to fail"),
+            ("quorate sim --seed 0x1b2c --shrink 60s", "run one seed and shrink it if it fails"),
             ("quorate sim --seeds 0..10000 --report html --out out", "then open out/report.html in a browser"),
         ],
     ),
@@ -17,42 +17,45 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "sim branch",
         &[
-            ("quorate sim branch run.trace.jsonl@812 --seeds 0..100", "the same past with other luck"),
-            ("quorate sim branch run.trace.jsonl@812 --set heal", "and if all is healed there?"),
+            ("quorate sim branch run.trace.jsonl@812 --seeds 0..100", "continue from event 812 with other seeds"),
+            ("quorate sim branch run.trace.jsonl@812 --set heal", "clear all faults at event 812"),
         ],
     ),
     ("sim merge", &[("quorate sim merge out/0 out/1 out/2 -o report", "")]),
     (
         "replay",
         &[
-            ("quorate replay run.trace.jsonl -v", "told event by event"),
-            ("quorate replay run.trace.jsonl --interactive", "step by step, both ways"),
+            ("quorate replay run.trace.jsonl -v", "print every event"),
+            ("quorate replay run.trace.jsonl --interactive", "step forward and backward"),
             ("quorate replay 0x1b2c --until 1.5s --save-snapshot here.snap", ""),
         ],
     ),
-    ("trace check-all", &[("quorate trace check-all traces", "every trace below that folder")]),
+    ("trace check-all", &[("quorate trace check-all traces", "check every trace under that directory")]),
     (
         "trace show",
         &[
-            ("quorate trace show run.trace.jsonl --events --follow op40", "one operation alone"),
+            ("quorate trace show run.trace.jsonl --events --follow op40", "follow a single operation"),
             ("quorate trace show run.trace.jsonl --events --kind Store --from 1s", ""),
         ],
     ),
-    ("trace record", &[("quorate trace record 0x1b2c --node n2 -o n2.node.jsonl", "all that n2 was fed, and did")]),
+    (
+        "trace record",
+        &[("quorate trace record 0x1b2c --node n2 -o n2.node.jsonl", "record all inputs and effects of n2")],
+    ),
     ("trace why", &[("quorate trace why run.trace.jsonl", "")]),
     ("trace diff", &[("quorate trace diff before.trace.jsonl after.trace.jsonl", "")]),
     (
         "trace html",
         &[
             ("quorate trace html run.trace.jsonl -o run.html", "then open run.html in a browser"),
-            ("quorate trace html 0x1b2c --at 1.5s --budget 20MB", "more of it, around that time"),
+            ("quorate trace html 0x1b2c --at 1.5s --budget 20MB", "a larger page, centred on that time"),
         ],
     ),
     (
         "check",
         &[
-            ("quorate check history.edn", "as Jepsen wrote it"),
-            ("quorate check history.jsonl --level strongest", "what does it promise, and what not?"),
+            ("quorate check history.edn", "check a history recorded by Jepsen"),
+            ("quorate check history.jsonl --level strongest", "find the strongest level that holds"),
             ("quorate check history.edn --html history.html", "then open history.html in a browser"),
         ],
     ),
@@ -61,14 +64,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "config new",
         &[
             ("quorate config new --members n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", "three machines"),
-            ("quorate config new --members 127.0.0.1,127.0.0.1,127.0.0.1 --out try", "one machine, to try it"),
+            ("quorate config new --members 127.0.0.1,127.0.0.1,127.0.0.1 --out try", "a test cluster on one machine"),
         ],
     ),
     #[cfg(feature = "store")]
     (
         "serve",
         &[
-            ("quorate serve --example-config", "every key at its default, to begin with"),
+            ("quorate serve --example-config", "print a configuration with all defaults"),
             ("quorate serve --config n1.toml --check-config", ""),
             ("quorate serve --config n1.toml", ""),
         ],
@@ -77,26 +80,26 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "cluster status",
         &[
-            ("quorate cluster status", "asks the node on this machine"),
-            ("quorate cluster status --admin 10.0.0.1:7401 --token-file admin.token", "from elsewhere"),
+            ("quorate cluster status", "query the node on this machine"),
+            ("quorate cluster status --admin 10.0.0.1:7401 --token-file admin.token", "query a remote node"),
         ],
     ),
     #[cfg(feature = "store")]
     (
         "demo",
         &[
-            ("quorate demo -n 5", "five processes, and a prompt to break them from"),
-            ("quorate demo -n 6 --regions 2", "two regions, and the line that cuts one off"),
-            ("quorate demo -n 3 --chaos --time 10m --yes", "unattended, and judged"),
-            ("quorate demo --chaos --faults leader,kill --yes", "what it costs to lose whoever leads"),
+            ("quorate demo -n 5", "five processes, with a prompt to inject faults"),
+            ("quorate demo -n 6 --regions 2", "two regions that you can partition"),
+            ("quorate demo -n 3 --chaos --time 10m --yes", "inject faults unattended, then check"),
+            ("quorate demo --chaos --faults leader,kill --yes", "see the impact of losing the Raft leader"),
         ],
     ),
     #[cfg(feature = "store")]
     ("get", &[("quorate get cart --addr 127.0.0.1:7001", ""), ("quorate get cart --level all", "")]),
     #[cfg(feature = "store")]
-    ("siblings", &[("quorate siblings sib:cart", "what writers wrote who did not know of each other")]),
+    ("siblings", &[("quorate siblings sib:cart", "list concurrently written values")]),
     #[cfg(feature = "store")]
-    ("key", &[("quorate key explain cart", "its homes, and which of them is behind")]),
+    ("key", &[("quorate key explain cart", "show its replicas and which are stale")]),
     #[cfg(feature = "store")]
     ("keys", &[("quorate keys", ""), ("quorate keys user:*:cart", "")]),
     #[cfg(feature = "store")]
@@ -105,8 +108,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "cas",
         &[
-            ("quorate cas cas:leader n1 --absent", "whoever comes first"),
-            ("quorate cas cas:leader n2 --from n1", "nobody else in between"),
+            ("quorate cas cas:leader n1 --absent", "succeeds only for the first writer"),
+            ("quorate cas cas:leader n2 --from n1", "succeeds only if the value is still n1"),
         ],
     ),
     #[cfg(feature = "store")]
@@ -116,14 +119,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "bench",
         &[
             ("quorate bench --addr 127.0.0.1:7001 --clients 50 --time 10s", ""),
-            ("quorate bench --ycsb b --rate 5000", "as YCSB would, timed from when each request was due"),
+            ("quorate bench --ycsb b --rate 5000", "YCSB workload B; latency counts from the scheduled start"),
         ],
     ),
     ("completion", &[("quorate completion bash", "")]),
-    ("help", &[("quorate help exit-codes", ""), ("quorate help overlap", "what does that word mean?")]),
+    ("help", &[("quorate help exit-codes", ""), ("quorate help overlap", "explain a term")]),
 ];
 
-/// The command line with its examples.
+/// Adds the examples to the help of each subcommand.
 pub(crate) fn under(root: Command) -> Command {
     EXAMPLES.iter().fold(root, |root, (path, lines)| {
         let widest = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
@@ -149,7 +152,10 @@ mod tests {
     fn every_example_is_a_command_line() {
         for (path, lines) in EXAMPLES {
             for (line, _) in *lines {
-                assert!(line.starts_with(&format!("quorate {path}")), "{line} stands under {path}");
+                assert!(
+                    line.starts_with(&format!("quorate {path}")),
+                    "{line} is listed under the wrong command {path}"
+                );
                 let parsed = crate::Cli::command().try_get_matches_from(line.split(' '));
                 assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
             }

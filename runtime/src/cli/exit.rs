@@ -1,18 +1,19 @@
-//! How a command ends: one table, printed by `quorate help exit-codes` and asserted by a test.
+//! Exit codes. They are defined in one table, which `quorate help exit-codes` prints and a test checks.
 
 use std::process::ExitCode;
 
-/// Why the process ended.
+/// The reason why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Ok,
-    /// A property was violated, a history is invalid, a trace answers differently; `get`: the key is missing.
+    /// A property was violated, a history is invalid or a trace gave an unexpected result. For `get`: the key is
+    /// missing.
     Violation,
     Usage,
-    /// A budget ended before a verdict.
+    /// The time or memory budget ran out before a verdict.
     Unknown,
     NothingRun,
-    /// The same input gave two different runs.
+    /// The same input produced two different runs.
     Diverged,
     Incompatible,
     #[cfg_attr(not(feature = "store"), allow(dead_code))]
@@ -31,24 +32,24 @@ impl Exit {
     #[rustfmt::skip]
     pub(crate) const TABLE: [(Exit, u8, &'static str); 14] = [
         (Exit::Ok, 0, "ok"),
-        (Exit::Violation, 1, "a property is violated, a history is invalid, a trace answers differently; get: no such key"),
-        (Exit::Usage, 2, "usage or configuration error, unreadable input"),
-        (Exit::Unknown, 3, "unknown: the budget of time or memory ended before a verdict"),
-        (Exit::NothingRun, 4, "nothing was selected, nothing was run"),
-        (Exit::Diverged, 5, "nondeterminism: the same input gave two different runs"),
-        (Exit::Incompatible, 6, "the trace was made by an incompatible schema"),
+        (Exit::Violation, 1, "a property was violated, a history is invalid, or a trace gave an unexpected result; get: no such key"),
+        (Exit::Usage, 2, "usage or configuration error, or unreadable input"),
+        (Exit::Unknown, 3, "unknown: the time or memory budget ran out before a verdict"),
+        (Exit::NothingRun, 4, "nothing was selected, so nothing was run"),
+        (Exit::Diverged, 5, "nondeterminism: the same input produced two different runs"),
+        (Exit::Incompatible, 6, "the trace has an incompatible schema"),
         (Exit::Unreachable, 69, "no node could be reached"),
-        (Exit::Bug, 70, "our bug: please report it"),
+        (Exit::Bug, 70, "internal error: please report this bug"),
         (Exit::Io, 74, "a file could not be read or written"),
-        (Exit::Temporary, 75, "temporary: no quorum, or the outcome of a write is unknown; read before you retry"),
-        (Exit::Permission, 77, "refused: password or permission"),
-        (Exit::Interrupted, 130, "interrupted (SIGINT); what was found so far is printed"),
-        (Exit::Terminated, 143, "terminated (SIGTERM); what was found so far is printed"),
+        (Exit::Temporary, 75, "temporary failure: no quorum, or the outcome of a write is unknown; read before you retry"),
+        (Exit::Permission, 77, "access denied: wrong password or missing permission"),
+        (Exit::Interrupted, 130, "interrupted (SIGINT); partial results are printed"),
+        (Exit::Terminated, 143, "terminated (SIGTERM); partial results are printed"),
     ];
 
     pub(crate) fn code(self) -> u8 {
         let row = Self::TABLE.iter().find(|(exit, ..)| *exit == self);
-        row.expect("every way to end stands in the table").1
+        row.expect("every exit variant is in the table").1
     }
 }
 
@@ -58,14 +59,14 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// An error with the way it ends the process.
+/// An error with its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) error: anyhow::Error,
 }
 
-/// What a command comes to.
+/// The result of a command.
 pub(crate) type Ended = Result<Exit, Failure>;
 
 impl Failure {
@@ -74,7 +75,8 @@ impl Failure {
     }
 }
 
-/// An error and what caused it, each said once: many errors name their cause in their own sentence.
+/// Formats an error with its causes. Skips any cause whose text is already included, since many errors embed their
+/// source.
 pub(crate) fn words(error: &anyhow::Error) -> String {
     let mut words = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string).filter(|cause| !cause.is_empty()) {
@@ -85,7 +87,7 @@ pub(crate) fn words(error: &anyhow::Error) -> String {
     words
 }
 
-/// Says how the process ends if this goes wrong.
+/// Attaches an exit code to an error.
 pub(crate) trait OrExit<T> {
     fn or_exit(self, exit: Exit) -> Result<T, Failure>;
 }
@@ -107,10 +109,10 @@ mod tests {
         struct Named {
             source: std::io::Error,
         }
-        let refused = || std::io::Error::other("no room");
+        let refused = || std::io::Error::other("no space");
         let told = |error: anyhow::Error| words(&error);
-        assert_eq!(told(Named { source: refused() }.into()), "cannot open d: no room");
-        assert_eq!(told(anyhow::Error::new(refused()).context("cannot open d")), "cannot open d: no room");
+        assert_eq!(told(Named { source: refused() }.into()), "cannot open d: no space");
+        assert_eq!(told(anyhow::Error::new(refused()).context("cannot open d")), "cannot open d: no space");
     }
 
     #[test]
@@ -118,7 +120,10 @@ mod tests {
         for (at, (exit, code, words)) in Exit::TABLE.iter().enumerate() {
             assert_eq!(exit.code(), *code);
             assert!(!words.is_empty());
-            assert!(Exit::TABLE[..at].iter().all(|(_, earlier, _)| earlier < code), "in rising order");
+            assert!(
+                Exit::TABLE[..at].iter().all(|(_, earlier, _)| earlier < code),
+                "exit codes are in ascending order"
+            );
         }
     }
 }

@@ -9,22 +9,22 @@ use clap::ArgMatches;
 
 use super::exit::Failure;
 
-/// Names standard input as an input, for the case that the shell redirects it from a file.
+/// The path of standard input, which is listed as an input because the shell may redirect it from a file.
 pub(crate) const STDIN: &str = "/dev/stdin";
 
-/// The most symbolic links followed in one path; Linux has the same limit.
+/// Maximum number of symbolic links followed in one path. Linux has the same limit.
 const LINKS_MAX: u32 = 40;
 
 /// The files that a command reads and writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
     inputs: Vec<PathBuf>,
-    /// Each with the flag or command that selects it.
+    /// Each output path, with the flag or command that selects it.
     outputs: Vec<(&'static str, PathBuf)>,
 }
 
 impl Files {
-    /// The files named by the flags that the store's client commands share.
+    /// Returns the files named by the flags that the store's client commands share.
     pub(crate) fn of_shared_flags(mut matches: &ArgMatches) -> Self {
         while let Some((_, subcommand)) = matches.subcommand() {
             matches = subcommand;
@@ -69,14 +69,14 @@ impl Files {
     }
 }
 
-/// Whether two paths name the same regular file, or will once it is created.
+/// Returns whether two paths name the same regular file, or will once it is created.
 pub(crate) fn is_same_file(left: &Path, right: &Path) -> bool {
     let (Some(left), Some(right)) = (regular_file(left), regular_file(right)) else { return false };
     // A file that is missing or cannot be opened is compared by its path alone.
     left == right || same_file::is_same_file(left, right).unwrap_or(false)
 }
 
-/// The resolved path, unless it names a folder, a device or a pipe. Opening a pipe to compare it could block.
+/// Returns the resolved path, or `None` for a directory, a device or a pipe. Opening a pipe to compare it could block.
 fn regular_file(path: &Path) -> Option<PathBuf> {
     let is_special = |path: &Path| path.metadata().is_ok_and(|metadata| !metadata.is_file());
     if is_special(path) {
@@ -85,10 +85,10 @@ fn regular_file(path: &Path) -> Option<PathBuf> {
     Some(resolve(path)).filter(|resolved| !is_special(resolved))
 }
 
-/// The absolute path without symbolic links, `.` and `..`.
+/// Returns the absolute path without symbolic links, `.` and `..`.
 ///
-/// Unlike [`Path::canonicalize`] it accepts missing parts. Commands create the folders of an output, so `new/../file`
-/// becomes `file`, and writing to a dangling link creates its target.
+/// Unlike [`Path::canonicalize`], it accepts missing components. Commands create the parent directories of an output,
+/// so `new/../file` becomes `file`, and writing to a dangling link creates its target.
 pub(crate) fn resolve(path: &Path) -> PathBuf {
     fn append(resolved: &mut PathBuf, path: &Path, links: &mut u32) {
         for component in path.components() {

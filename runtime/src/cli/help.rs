@@ -7,10 +7,10 @@ use clap::Args;
 use super::exit::{Ended, Exit, Failure};
 use super::terms;
 
-/// Explain a command, the exit codes, or a word that stands in the output
+/// Show help for a command, the exit codes or a term used in the output
 #[derive(Args, Debug)]
 pub(crate) struct Help {
-    /// A command, such as `sim` or `trace show`; `exit-codes`; `terms`, or one of them, such as `overlap`
+    /// A command, such as `sim` or `trace show`; `exit-codes`; `terms`; or a single term, such as `overlap`
     topic: Vec<String>,
 }
 
@@ -31,7 +31,8 @@ impl Help {
         for word in &self.topic {
             let Some(below) = command.find_subcommand(word) else {
                 let topic = self.topic.join(" ");
-                let unknown = || Failure::usage(format!("no help on '{topic}'; try: quorate help, quorate help terms"));
+                let unknown =
+                    || Failure::usage(format!("no help topic '{topic}'; try: quorate help, quorate help terms"));
                 return terms::explain(&topic).ok_or_else(unknown);
             };
             command = below.clone();
@@ -41,9 +42,9 @@ impl Help {
 }
 
 fn exit_codes() -> String {
-    let mut text = String::from("How quorate ends:\n\n");
+    let mut text = String::from("Exit codes:\n\n");
     for (_, code, words) in Exit::TABLE {
-        writeln!(text, "  {code:>3}  {words}").expect("a string takes all");
+        writeln!(text, "  {code:>3}  {words}").expect("writing to a String cannot fail");
     }
     text
 }

@@ -1,8 +1,8 @@
-//! Records what clients saw, as a history that `quorate check` reads: one line per operation, when it has ended.
+//! Records client operations as a history for `quorate check`, with one line per completed operation.
 //!
-//! One clock for all clients: microseconds since the recorder began. An operation whose outcome is unknown is written
-//! as `info` without an end, and its client must go on under a new name ([`Names`]): a client that may still have an
-//! operation open cannot begin another.
+//! All clients share one clock: microseconds since the recorder started. An operation with an unknown outcome is
+//! written as `info` without a completion time. Its client must then continue under a new name ([`ClientName`]),
+//! because a client may not start an operation while another may still be open.
 
 use std::io::{self, Write};
 use std::time::Instant;
@@ -10,25 +10,25 @@ use std::time::Instant;
 use quorate_server::client::{Verb, text_or_base64};
 use serde_json::{Value, json};
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     Ok,
-    /// Definitely without effect.
+    /// The operation definitely had no effect.
     Fail,
-    /// Nobody knows.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
-/// One operation that has ended.
+/// One completed operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation<'a> {
     pub(crate) client: &'a str,
     pub(crate) verb: Verb,
     pub(crate) key: &'a str,
-    /// What a compare-and-set had to find; none for nothing.
+    /// The value that a compare-and-set expected; `None` if it expected the key to be absent.
     pub(crate) expected: Option<&'a [u8]>,
-    /// What was written, or what a read found; none for a delete and for a miss.
+    /// The value written or read; `None` for a delete or a miss.
     pub(crate) value: Option<&'a [u8]>,
     pub(crate) invoked_us: u64,
     pub(crate) returned_us: u64,
@@ -38,11 +38,11 @@ pub(crate) struct Operation<'a> {
     pub(crate) level: Option<&'a str>,
 }
 
-/// Writes a history as it happens.
+/// Writes a history incrementally.
 pub(crate) struct Recorder {
     started: Instant,
     to: Box<dyn Write>,
-    /// The first error in writing; nothing is written after it, and it is reported at the end.
+    /// The first write error. Nothing is written after it, and `flush` reports it.
     failed: Option<io::Error>,
 }
 
@@ -53,7 +53,7 @@ impl Recorder {
         recorder
     }
 
-    /// Now, by the clock of the history.
+    /// Returns the current time on the history's clock.
     pub(crate) fn now_us(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }
@@ -62,7 +62,7 @@ impl Recorder {
         self.line(&line(operation));
     }
 
-    /// Brings everything to the file so far.
+    /// Flushes the history to its file, or returns an earlier write error.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         match self.failed.take() {
             Some(error) => Err(error),
@@ -115,7 +115,7 @@ fn line(operation: &Operation<'_>) -> String {
     line
 }
 
-/// The names of one client over time: `c3`, and after an operation of unknown outcome `c3.1`, `c3.2`, ...
+/// The changing name of one client: `c3`, then `c3.1`, `c3.2`, ... after each operation with an unknown outcome.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
     base: String,
@@ -132,7 +132,7 @@ impl Names {
         &self.current
     }
 
-    /// The client's last operation may still be open: whoever goes on is somebody else.
+    /// Switches to a new name, because the client's last operation may still be open.
     pub(crate) fn renew(&mut self) {
         self.lives += 1;
         self.current = format!("{}.{}", self.base, self.lives);

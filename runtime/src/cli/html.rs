@@ -1,4 +1,4 @@
-//! `quorate trace html`: a run as a page.
+//! `quorate trace html`: renders a run as an HTML page.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ use super::why::needs;
 use super::{units, version};
 use crate::html::run::Picture;
 
-/// Draw a run as a page for any browser: who said what to whom, and what led to its end
+/// Render a run as an HTML page: the messages between nodes, and the causes of a failure
 #[derive(Args, Debug)]
 pub(super) struct Html {
     /// A plan trace, or a seed
@@ -28,17 +28,16 @@ pub(super) struct Html {
     subject: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// Where the page goes
+    /// Output file
     #[arg(short, long, default_value = "run.html", value_name = "FILE")]
     output: PathBuf,
-    /// How large it may be: what has no room is left out, and the page says so
+    /// Maximum size of the page; content that does not fit is omitted, with a note
     #[arg(long, default_value = "5MB", value_parser = units::size, value_name = "SIZE")]
     budget: u64,
-    /// What to show where not all has room: around this event or time [default: the end of a run that fails, else the
-    /// beginning]
+    /// Event or time to centre on if the run does not fit [default: the end of a failing run, otherwise the beginning]
     #[arg(long, value_parser = Place::from_str, value_name = "EVENT|TIME")]
     at: Option<Place>,
-    /// How long to ask what a failure needs, by running it again without; 0s asks nothing
+    /// Time to spend on finding the causes of a failure, by rerunning without each candidate; 0s disables this
     #[arg(long, default_value = "5s", value_parser = units::duration, value_name = "TIME")]
     why: Duration,
 }
@@ -58,7 +57,7 @@ impl Html {
         let mut words = match report.first() {
             None => {
                 format!(
-                    "every promise holds: {}, {}",
+                    "all properties hold: {}, {}",
                     counted(report.events as usize, "event"),
                     counted(report.history.len(), "operation")
                 )

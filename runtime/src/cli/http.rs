@@ -1,4 +1,4 @@
-//! One question to an admin port, and its answer. Enough for our own server.
+//! A minimal HTTP client for the admin endpoint: one request per connection.
 
 use std::io;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use quorate_server::client::dial;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// An answer longer than this is none of ours.
+/// Maximum response size. The admin endpoint never sends more.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
-/// An answer as it came.
+/// The status code and body of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) code: u16,
     pub(crate) body: Vec<u8>,
 }
 
-/// Asks for a path, with the token of that port if there is one; gives up after `patience`.
+/// Sends a GET request, with the admin token if one is given. Fails after `timeout`.
 pub(crate) async fn get(address: &str, path: &str, token: Option<&str>, patience: Duration) -> io::Result<Answer> {
     let token = token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{token}Connection: close\r\n\r\n");
@@ -25,7 +25,9 @@ pub(crate) async fn get(address: &str, path: &str, token: Option<&str>, patience
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
         stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-        parse(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "this is no admin port"))
+        parse(&answer).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "the response is not HTTP; check that this is an admin port")
+        })
     };
     tokio::time::timeout(patience, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }

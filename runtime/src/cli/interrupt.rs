@@ -1,8 +1,9 @@
-//! Somebody has had enough, and wants to know what there is so far.
+//! Signal handling for commands that print partial results when they are interrupted.
 
 use crate::cli::exit::Exit;
 
-/// Waits for SIGINT or SIGTERM, which end nothing by themselves from now on.
+/// Waits for SIGINT or SIGTERM and returns the matching exit code. Once this is polled, those signals no longer
+/// terminate the process.
 pub(crate) async fn interrupted() -> Exit {
     use tokio::signal::unix::{SignalKind, signal};
     let Ok(mut terminated) = signal(SignalKind::terminate()) else { return std::future::pending().await };

@@ -1,9 +1,11 @@
-//! `quorate key explain`: where a key lives, and what each of its homes holds of it.
+//! `quorate key explain`: shows a key's replicas and the version that each one holds.
 //!
-//! One node tells the key's place (`Q.EXPLAIN`); then each home tells of its own copy alone (`Q.HELD`), whatever is promised of
-//! the key, and every member that may keep something for others says for whom (`Q.MISSED`). No copy is changed by that: who is
-//! behind stays so until the others bring it what it lacks. Members of a chain have what was acknowledged, or they are out of it:
-//! there it is told who is what.
+//! One node reports the key's placement (`Q.EXPLAIN`). Each replica then reports its local copy (`Q.HELD`), regardless
+//! of the key's consistency level, and each possible hint holder reports the replicas for which it has a hint
+//! (`Q.MISSED`). None of this modifies data, so a stale replica stays stale until it is repaired.
+//!
+//! For a chain, the command shows each replica's role instead: a replica either has every acknowledged write or is out
+//! of the chain.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure};
 use quorate_server::client::{Reply, pairs, word};
 
-/// Look at single keys
+/// Inspect individual keys
 #[derive(Args, Debug)]
 pub(crate) struct Key {
     #[command(subcommand)]
@@ -30,7 +32,7 @@ enum Action {
     Explain(Explain),
 }
 
-/// Tell where a key lives, and what each of its homes holds of it
+/// Show a key's replicas and what each of them holds
 #[derive(Args, Debug)]
 struct Explain {
     key: String,
@@ -40,25 +42,25 @@ struct Explain {
     file: ResultFile,
 }
 
-/// A home of the key, and what it says that it holds.
+/// A replica of the key, and what it reports.
 struct Home {
     name: String,
     region: String,
     address: String,
     is_up: bool,
-    /// What it does, in a chain.
+    /// The replica's role, if the key is in a chain.
     role: Option<String>,
     held: Option<Result<Held, String>>,
-    /// Who will bring it what it has missed.
+    /// The members that hold a hint for this replica.
     kept_by: Vec<String>,
 }
 
-/// A copy.
+/// A replica's local copy of the key.
 struct Held {
     version: Version,
     values: i64,
     bytes: i64,
-    /// How long ago it was written.
+    /// The time since it was written.
     age: Option<Duration>,
 }
 
@@ -71,7 +73,7 @@ impl Held {
         let told = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
         let number = |name: &str| if let Some(Reply::Integer(number)) = told(name) { Some(*number) } else { None };
         let version = told("version").and_then(word).and_then(|version| version.parse().ok());
-        let version = version.ok_or("it does not say what it holds")?;
+        let version = version.ok_or("its reply contains no version")?;
         let age = number("age_ms").map(|millis| Duration::from_millis(millis.unsigned_abs()));
         let [values, bytes] = ["values", "bytes"].map(|name| number(name).unwrap_or(0));
         Ok(Self { version, values, bytes, age })
@@ -113,7 +115,7 @@ impl Explain {
         let behind: Vec<&str> = behind.collect();
         if !behind.is_empty() {
             let names = behind.join(" and ");
-            console.note(format!("{names} will be brought what is newer"));
+            console.note(format!("{names} will be updated by repair"));
         }
         Ok(Exit::Ok)
     }
@@ -131,7 +133,8 @@ impl Explain {
         Home { name: text("name"), region: text("region"), address, is_up, role, held, kept_by: Vec::new() }
     }
 
-    /// Asks a member which homes it will bring something of the key. One that does not answer keeps what it keeps.
+    /// Asks a member for which replicas it holds a hint for the key, and records the result. A member that does not
+    /// answer is skipped.
     fn say_for_whom(&self, keeper: Reply, homes: &mut [Home]) {
         let fields = pairs(keeper);
         let text = |name: &str| fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| word(value));
@@ -146,11 +149,11 @@ impl Explain {
     }
 }
 
-/// What a home holds, beside the newest that any of them does.
+/// Describes a replica's copy, relative to the newest copy on any replica.
 fn state(home: &Home, newest: Option<&Held>) -> String {
     let held = match &home.held {
         None if home.is_up => return in_chain(home.role.as_deref()).to_owned(),
-        None => return "away".to_owned(),
+        None => return "unreachable".to_owned(),
         Some(Err(words)) => return words.clone(),
         Some(Ok(held)) => held,
     };
@@ -168,13 +171,13 @@ fn state(home: &Home, newest: Option<&Held>) -> String {
     }
 }
 
-/// What it means for a key to have a home of this role.
+/// Describes a chain role.
 fn in_chain(role: Option<&str>) -> &'static str {
     match role {
-        Some("head") => "head of its chain: has all that was acknowledged, and orders writes",
-        Some("serves") => "serves in its chain: has all that was acknowledged",
-        Some("joins") => "joins its chain again: is brought what it lacks",
-        _ => "out of its chain: asks to be let in again",
+        Some("head") => "head of the chain: has all acknowledged writes, and orders new ones",
+        Some("serves") => "serving in the chain: has all acknowledged writes",
+        Some("joins") => "rejoining the chain: catching up",
+        _ => "out of the chain: waiting to rejoin",
     }
 }
 
@@ -186,7 +189,7 @@ fn newest(homes: &[Home]) -> Option<&Held> {
     homes.iter().filter_map(|home| home.held.as_ref()?.as_ref().ok()).max_by_key(|held| held.version)
 }
 
-/// The version that a home holds, if it holds any.
+/// Returns the version that a replica holds, if any.
 fn held_version(home: &Home) -> Option<Version> {
     home.held.as_ref()?.as_ref().ok().map(|held| held.version).filter(|version| !version.is_absent())
 }
@@ -199,7 +202,7 @@ fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], homes: &[
         let version = held_version(home).map_or(String::new(), |version| format!("  {version}"));
         let kept = match &home.kept_by[..] {
             [] => String::new(),
-            keepers => format!("  what it has missed: {}", keepers.join(", ")),
+            keepers => format!("  hints held by: {}", keepers.join(", ")),
         };
         text += &format!("{name:<width$}  {region}  {address}  {}{version}{kept}\n", state(home, newest(homes)));
     }
@@ -250,8 +253,7 @@ mod tests {
         homes[4].kept_by = vec!["n1".to_owned(), "n2".to_owned()];
         let member = |role: &str| Home { is_up: true, role: Some(role.to_owned()), ..home("n6", None) };
         assert!(
-            text("cas:k", "cas:", [1, 2, 3], &[member("out")])
-                .ends_with("n6:1  out of its chain: asks to be let in again\n")
+            text("cas:k", "cas:", [1, 2, 3], &[member("out")]).ends_with("n6:1  out of the chain: waiting to rejoin\n")
         );
         let said = text("k", "lin:", [1, 2, 3], &homes);
         assert_eq!(
@@ -261,7 +263,7 @@ mod tests {
                 "n2  eu  n2:1  2 values, 10 bytes, written 11 s ago, behind by 8.0 s  17.n2.i9.4",
                 "n3  eu  n3:1  no value, behind",
                 "n4  eu  n4:1  CLUSTERDOWN",
-                "n5  eu  n5:1  away  what it has missed: n1, n2",
+                "n5  eu  n5:1  unreachable  hints held by: n1, n2",
             ]
         );
     }

@@ -1,8 +1,8 @@
 //! `quorate keys`: lists the keys of a cluster, one per line.
 //!
-//! Every member scans its own replicas and the results are merged, so a key that one replica has missed comes from another.
-//! A write is on at least W replicas, so the listing is complete while fewer than W members fail. It is not if partitions
-//! move meanwhile, so a change of the epoch fails it too.
+//! Every member scans its own replicas and the results are merged, so a key that one replica has missed comes from
+//! another. A write is on at least W replicas, so the listing is complete as long as fewer than W members fail. It can
+//! also miss keys if partitions move during the scan, so a change of epoch fails the command too.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -17,13 +17,14 @@ use crate::cli::console::{Console, Format, ResultFile, finish};
 use crate::cli::exit::{Ended, Exit, Failure};
 use quorate_server::client::{Reply, text_or_base64, word};
 
-/// List the keys of the cluster, one per line, in no order
+/// List the keys of the cluster, one per line, in no particular order
 ///
-/// Exits with 75 if keys may be missing from the output: too many members are down or still rebuilding, or the cluster's
-/// configuration changed meanwhile. A key that was just deleted is listed until every replica has the delete.
+/// Exits with 75 if keys may be missing from the output: too many members are down or still rebuilding, or the
+/// cluster's configuration changed during the listing. A recently deleted key is listed until every replica has the
+/// delete.
 #[derive(Args, Debug)]
 pub(crate) struct Keys {
-    /// Only keys that fit: * stands for anything, ? for one letter, [ab] for one of these
+    /// List only matching keys: * matches any text, ? one character, and [ab] one of the listed characters
     #[arg(default_value = "*")]
     pattern: String,
     #[command(flatten)]
@@ -36,11 +37,11 @@ pub(crate) struct Keys {
 struct Scan {
     name: String,
     node: Nodes,
-    /// Where to continue; `None` once the scan is complete.
+    /// The position to continue from; `None` once the scan is complete.
     cursor: Option<u64>,
 }
 
-/// The members that could not be scanned, and how many of them the listing can do without.
+/// The members that could not be scanned, and how many such members the listing tolerates.
 struct Skipped {
     reasons: Vec<String>,
     tolerated: usize,
@@ -83,7 +84,8 @@ impl Keys {
             cursor: Some(0),
         };
         let mut scans: Vec<Scan> = members.iter().map(scan).collect();
-        // The scans advance through the partitions together, so a key is remembered only until all have passed its own.
+        // The scans advance through the partitions together, so a key needs to be remembered only until all scans have
+        // passed its partition.
         let (mut seen, mut passed) = (HashMap::<Vec<u8>, u64>::new(), 0);
         while let Some((cursor, at)) = scans.iter().enumerate().filter_map(|(at, scan)| Some((scan.cursor?, at))).min()
         {
@@ -138,7 +140,7 @@ impl Skipped {
     }
 }
 
-/// The high half of a cursor is the position of a partition in the order that all members scan in.
+/// Returns the high half of a cursor: the position of a partition in the scan order that all members share.
 fn partition(cursor: u64) -> u64 {
     cursor >> 32
 }
@@ -150,23 +152,27 @@ fn call(node: &Nodes, words: &[&[u8]]) -> Result<Reply, Failure> {
     }
 }
 
-/// A field of a RESP2 map, which is an array of names and values.
+/// Returns a field of a RESP2 map, which is an array of alternating names and values.
 fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
     let Reply::Array(items) = map else { return None };
     items.chunks_exact(2).find(|pair| word(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
 }
 
-/// A key that takes one line: as it is, or in JSON's words where it has lines of its own or is no text.
+/// Formats a key for one output line: verbatim, or JSON-encoded if it contains control characters or is not UTF-8.
 fn line(key: &[u8]) -> String {
     let plain = std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control));
     plain.map_or_else(|| text_or_base64(key).to_string(), str::to_owned)
 }
 
 fn incomplete(reason: &str) -> Failure {
-    let error = anyhow!("the listing may be incomplete: {reason}\nRun it again when `quorate cluster status` says OK");
+    let error =
+        anyhow!("the listing may be incomplete: {reason}\nRun it again when `quorate cluster status` reports OK");
     Failure { exit: Exit::Temporary, error }
 }
 
 fn unexpected(command: &str) -> Failure {
-    Failure { exit: Exit::Unreachable, error: anyhow!("the reply to {command} is not that of a Quorate node") }
+    Failure {
+        exit: Exit::Unreachable,
+        error: anyhow!("unexpected reply to {command}; check that the address is a Quorate node"),
+    }
 }

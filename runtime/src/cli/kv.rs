@@ -1,7 +1,7 @@
-//! `quorate get|put|cas|del`: one operation, from the command line.
+//! `quorate get|put|cas|del`: single operations from the command line.
 //!
-//! Nodes are tried in the order given, and the next one only when no connection to the last could be made: once a
-//! request has left, nobody but its caller may repeat it.
+//! Nodes are tried in the given order, and the next one is used only if the connection fails. Once a request has been
+//! sent, only the user may retry it.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
@@ -17,16 +17,16 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::units;
 use quorate_server::client::{Answer, Answered, Asked, Connection, Reply, Verb, ask, text_or_base64};
 
-/// What nodes ask their clients for.
+/// The flag for the client password.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PasswordFile {
-    /// File with the password of the nodes
+    /// File that contains the client password
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 
 impl PasswordFile {
-    /// The password, if a file was named.
+    /// Reads the password, if a file was given.
     pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, Failure> {
         let Some(file) = &self.password_file else { return Ok(None) };
         let password = std::fs::read(file).with_context(|| file.display().to_string()).or_exit(Exit::Io)?;
@@ -34,43 +34,43 @@ impl PasswordFile {
     }
 }
 
-/// Whom to ask.
+/// The flags that select the node to connect to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
-    /// Nodes to ask, separated by commas; the first that can be reached is asked
+    /// Comma-separated node addresses; the first reachable one is used
     #[arg(long, default_value = "127.0.0.1:6379", value_delimiter = ',', value_name = "HOST:PORT")]
     addr: Vec<String>,
-    /// Give up after so long
+    /// Timeout for connecting and for each request
     #[arg(long, default_value = "5s", value_parser = units::duration, value_name = "TIME")]
     timeout: Duration,
     #[command(flatten)]
     password: PasswordFile,
 }
 
-/// Whom to ask, and how.
+/// The node to connect to, and the consistency level.
 #[derive(Args, Debug)]
 struct Target {
-    /// How many copies must answer: a number, one, two, quorum, all, linearizable, local_one, local_quorum, each_quorum; the
-    /// keyspace decides by default
+    /// Consistency level: a number of replicas, one, two, quorum, all, linearizable, local_one, local_quorum,
+    /// each_quorum; defaults to the keyspace's level
     #[arg(long, value_name = "LEVEL")]
     level: Option<String>,
     #[command(flatten)]
     nodes: Nodes,
 }
 
-/// What a read may name.
+/// The flags of a read.
 #[derive(Args, Debug)]
 struct Look {
-    /// The context of an earlier read or write: nothing older than what that saw is shown
+    /// Causal context from an earlier read or write; the result is at least as new as what that operation saw
     #[arg(long, value_name = "CTX")]
     ctx: Option<String>,
     #[command(flatten)]
     target: Target,
 }
 
-/// Read a key; exit code 1 and no output if there is nothing
+/// Read a key; prints nothing and exits with 1 if the key does not exist
 ///
-/// Files and pipes get the value byte for byte; on a terminal a line end follows it.
+/// Files and pipes receive the exact bytes of the value. On a terminal, a newline is appended.
 #[derive(Args, Debug)]
 pub(crate) struct Get {
     key: String,
@@ -80,7 +80,7 @@ pub(crate) struct Get {
     file: ResultFile,
 }
 
-/// Read every value of a key that nobody has merged, one a line
+/// Read all siblings (concurrently written values) of a key, one per line
 #[derive(Args, Debug)]
 pub(crate) struct Siblings {
     key: String,
@@ -94,17 +94,17 @@ pub(crate) struct Siblings {
 #[derive(Args, Debug)]
 pub(crate) struct Put {
     key: String,
-    /// The value; - reads it from stdin
+    /// Value to write; - reads it from stdin
     value: String,
     #[command(flatten)]
     change: Change,
 }
 
-/// Write a key of a chain if it holds what you say; exit code 1 and no change if it holds something else
+/// Compare-and-set a key in a chain keyspace; exits with 1 and changes nothing if the condition does not hold
 #[derive(Args, Debug)]
 pub(crate) struct Cas {
     key: String,
-    /// The value; - reads it from stdin
+    /// Value to write; - reads it from stdin
     value: String,
     #[command(flatten)]
     when: When,
@@ -112,17 +112,17 @@ pub(crate) struct Cas {
     nodes: Nodes,
 }
 
-/// What has to be there.
+/// The condition of a compare-and-set.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct When {
-    /// It has to hold this value
+    /// Write only if the current value is VALUE
     #[arg(long, value_name = "VALUE")]
     from: Option<String>,
-    /// It has to hold nothing
+    /// Write only if the key does not exist
     #[arg(long)]
     absent: bool,
-    /// It has to hold what this version left, as --format json tells it
+    /// Write only if the current version is VERSION, as shown by --format json
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
 }
@@ -135,13 +135,13 @@ pub(crate) struct Del {
     change: Change,
 }
 
-/// What every change of a key may name.
+/// The flags shared by `put` and `del`.
 #[derive(Args, Debug)]
 struct Change {
-    /// The context of an earlier read: the change goes above what that read saw
+    /// Causal context from an earlier read; the write supersedes the values that the read saw
     #[arg(long, value_name = "CTX")]
     ctx: Option<String>,
-    /// A retry: the version that an indeterminate answer named
+    /// Retry an indeterminate write, using the version given in its error
     #[arg(long, value_name = "VERSION")]
     present: Option<String>,
     #[command(flatten)]
@@ -163,15 +163,15 @@ impl Get {
             console.print(&self.file, &object(&answered))?;
         } else if let Answer::Value(value) = &answered.answer {
             let mut out = console.result(&self.file)?;
-            // What was stored and nothing else: files and pipes get the very bytes, a person gets a line.
+            // Files and pipes get exactly the stored bytes; only a terminal gets a trailing newline.
             let is_read_by_people = self.file.output.is_none() && std::io::stdout().is_terminal();
             let end: &[u8] = if is_read_by_people { b"\n" } else { b"" };
             finish(out.write_all(value).and_then(|()| out.write_all(end)).and_then(|()| out.flush()))?;
             if let more @ 1.. = answered.siblings.len() {
-                let values = if more == 1 { "one more value stands" } else { "more values stand" };
+                let values = if more == 1 { "one more sibling" } else { "more siblings" };
                 console.note(format!(
-                    "{values} beside this one ({} in all): --format json shows them and their ctx; \
-                     `quorate put --ctx` replaces them",
+                    "this key has {values} ({} values in total): --format json shows them with their ctx; `quorate \
+                     put --ctx` replaces them",
                     more + 1
                 ));
             }
@@ -190,7 +190,7 @@ impl Siblings {
             let text: String = values.map(|value| format!("{}\n", line(value))).collect();
             console.print(&self.file, &text)?;
             if let (1.., Some(context)) = (answered.siblings.len(), &answered.context) {
-                console.note(format!("one value in their place: quorate put {} VALUE --ctx {context}", self.key));
+                console.note(format!("to replace them with one value: quorate put {} VALUE --ctx {context}", self.key));
             }
         }
         Ok(exit(console, &answered))
@@ -203,7 +203,7 @@ impl Put {
     }
 }
 
-/// A value as it was typed, or all of stdin.
+/// Returns the value given on the command line, or all of stdin for `-`.
 fn value_of(typed: &str) -> Result<Vec<u8>, Failure> {
     if typed != "-" {
         return Ok(typed.as_bytes().to_vec());
@@ -226,7 +226,7 @@ impl Cas {
         if console.format != Format::Text {
             console.print(&ResultFile::default(), &object(&answered))?;
         } else if answered.answer == Answer::Unmet {
-            console.note("nothing was changed: the key holds something else");
+            console.note("nothing was changed: the key's current value does not satisfy the condition");
         }
         Ok(exit(console, &answered))
     }
@@ -254,7 +254,7 @@ impl Change {
     }
 }
 
-/// A value that takes one line: as it is, or in JSON's words where it has lines of its own or is no text.
+/// Formats a value for one output line: verbatim, or JSON-encoded if it contains control characters or is not UTF-8.
 fn line(value: &[u8]) -> String {
     let plain = std::str::from_utf8(value).ok().filter(|text| !text.contains(char::is_control));
     plain.map_or_else(|| text_or_base64(value).to_string(), str::to_owned)
@@ -278,14 +278,14 @@ fn object(answered: &Answered) -> String {
     format!("{object}\n")
 }
 
-/// What an answer that is no quorum means for whoever asked.
+/// Explains the risk of a result from a sloppy quorum.
 fn sloppy_note(answered: &Answered) -> String {
-    let homes = if answered.hints == 1 { "1 home".to_owned() } else { format!("{} homes", answered.hints) };
+    let homes = if answered.hints == 1 { "1 replica".to_owned() } else { format!("{} replicas", answered.hints) };
     let risk = match answered.answer {
-        Answer::Stored => "reads may miss this write until the homes have it",
-        _ => "an acknowledged write may be missing here",
+        Answer::Stored => "reads may miss this write until it has been handed off to those replicas",
+        _ => "this result may be missing an acknowledged write",
     };
-    format!("sloppy, not a quorum: others stood in for {homes}; {risk}")
+    format!("sloppy quorum: fallback nodes answered in place of {homes}; {risk}")
 }
 
 fn exit(console: &Console, answered: &Answered) -> Exit {
@@ -297,12 +297,13 @@ fn exit(console: &Console, answered: &Answered) -> Exit {
         Answer::Missing | Answer::Unmet => Exit::Violation,
         Answer::Unknown(words) => {
             let retry = answered.version.as_ref();
-            let retry = retry.map_or(String::new(), |version| format!("; the same write again: --present {version}"));
+            let retry =
+                retry.map_or(String::new(), |version| format!("; to retry the same write, add --present {version}"));
             console.complain("indeterminate", format!("{words}{retry}"));
             Exit::Temporary
         }
         Answer::Failed(words) => {
-            let advice = if words.starts_with("NOAUTH") { " Name the file that has it: --password-file" } else { "" };
+            let advice = if words.starts_with("NOAUTH") { " Pass the password with --password-file" } else { "" };
             console.complain("failed", format!("{words}{advice}"));
             exit_of(words)
         }
@@ -310,12 +311,12 @@ fn exit(console: &Console, answered: &Answered) -> Exit {
 }
 
 impl Nodes {
-    /// The same, but of this node alone.
+    /// Returns the same options, restricted to the node at `address`.
     pub(crate) fn at(&self, address: &str) -> Self {
         Self { addr: vec![address.to_owned()], ..self.clone() }
     }
 
-    /// Any request, and its reply as it comes.
+    /// Sends any command and returns the raw reply.
     pub(crate) fn call(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         runtime.block_on(async { self.connect().await?.call(words, self.timeout).await.or_exit(Exit::Unreachable) })
@@ -327,7 +328,7 @@ impl Nodes {
             let mut connection = self.connect().await?;
             let answered = ask(&mut connection, verb, asked, self.timeout).await;
             Ok(answered.unwrap_or_else(|error| {
-                let words = format!("no answer came: {error}");
+                let words = format!("no reply received: {error}");
                 let answer = if verb == Verb::Get { Answer::Failed(words) } else { Answer::Unknown(words) };
                 Answered::plain(answer)
             }))

@@ -1,5 +1,7 @@
-//! The command line: one file per command. Each command parses its flags, calls one of our libraries, prints, and says
-//! how the process ends. Nothing here decides a verdict.
+//! The command-line interface, with one module per command.
+//!
+//! Each command parses its flags, calls one of the libraries, prints the result and returns an exit code. Verdicts are
+//! computed only in the libraries.
 
 pub(crate) mod check;
 #[cfg(feature = "store")]

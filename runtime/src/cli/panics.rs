@@ -1,5 +1,7 @@
-//! Panics of simulated runs: caught by the simulator, counted as broken promises, and told here with the place they
-//! came from, which the simulator cannot know.
+//! Panic hook for simulated runs.
+//!
+//! The simulator catches panics and counts them as property violations, but cannot see their source location. This hook
+//! records the location so that it can be reported.
 
 use std::cell::Cell;
 use std::panic;
@@ -8,7 +10,7 @@ thread_local! {
     static PLACE: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// From now on a panic prints nothing by itself; its place is kept for [`place`].
+/// Installs a panic hook that prints nothing and stores the location for [`take_location`].
 pub(crate) fn quiet() {
     panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(|place| format!("{}:{}", place.file(), place.line()));
@@ -16,7 +18,7 @@ pub(crate) fn quiet() {
     }));
 }
 
-/// Where the last panic of this thread came from.
+/// Returns and clears the source location of this thread's last panic.
 pub(crate) fn place() -> Option<String> {
     PLACE.take()
 }
@@ -29,7 +31,7 @@ mod tests {
     fn the_place_of_a_panic_is_kept_once() {
         let previous = panic::take_hook();
         quiet();
-        let _ = panic::catch_unwind(|| panic!("on purpose"));
+        let _ = panic::catch_unwind(|| panic!("deliberate panic"));
         panic::set_hook(previous);
         assert!(place().is_some_and(|place| place.contains("panics.rs:")));
         assert_eq!(place(), None);

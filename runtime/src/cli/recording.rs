@@ -24,8 +24,9 @@ pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
         Ok(log) if log.core != version::core() => Failure {
             exit: Exit::Incompatible,
             error: anyhow!(
-                "{name}: this build cannot restore the recorded node, because its state or messages have another layout; \
-                 replay it with the build that wrote it (core {}), or read its {} steps with `quorate trace show {name}`",
+                "{name}: this build cannot restore the recorded node, because the layout of its state or messages \
+                 differs; replay it with the build that wrote it (core {}), or read its {} steps with `quorate \
+                 trace show {name}`",
                 writer(&log),
                 log.steps.len(),
                 name = file.display(),
@@ -36,7 +37,7 @@ pub(crate) fn load(file: &Path) -> Result<NodeTrace, Failure> {
     })
 }
 
-/// The steps of a recording: as text, as one JSON document, or as one JSON object per line.
+/// Formats the steps of a recording as text, as one JSON document, or as one JSON object per line.
 pub(crate) fn show(file: &Path, format: Format) -> Result<String, Failure> {
     let log = NodeLog::load(file).map_err(failure)?;
     Ok(match format {
@@ -60,7 +61,7 @@ fn text(log: &NodeLog) -> String {
     text
 }
 
-/// `quorate serve` does not record its fingerprint.
+/// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.
 fn writer(log: &NodeLog) -> &str {
     if log.core.is_empty() { "unknown" } else { &log.core }
 }

@@ -1,11 +1,11 @@
-//! `quorate replay TRACE|SEED`: the same run again, its verdict and its digest.
+//! `quorate replay TRACE|SEED`: reruns a simulation and prints its verdict and digest.
 //!
-//! Ends as the run does: 0 if every promise holds, 1 if one is broken. Where the trace was recorded by the same sources
-//! the digests must be equal too; if they are not, that is what is told (exit code 5). A node trace is lived again step
-//! by step, and the first step that is answered otherwise is named.
+//! The exit code is 0 if all properties hold and 1 if one is violated. If the trace was recorded by a build of the same
+//! sources, the digests must also match; a mismatch is reported as nondeterminism (exit code 5). A node recording is
+//! replayed step by step, and the first step with different effects is reported.
 //!
-//! A run can be stopped at an event, a time or a condition, walked through in both directions (`--interactive`), and
-//! written down as a snapshot, from which another process continues. Another build re-runs the snapshot's plan first.
+//! A run can be stopped at an event, a time or a condition, stepped through in both directions (`--interactive`), and
+//! saved as a snapshot from which another process can continue. A different build first reruns the snapshot's plan.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -26,25 +26,25 @@ use super::files::{Files, STDIN};
 use super::sim::select::{Selection, Subject};
 use super::{panics, recording, version};
 
-/// Run a trace, a snapshot or a seed again, to its end or step by step
+/// Replay a trace, a snapshot or a seed, to the end or step by step
 #[derive(Args, Debug)]
 pub(crate) struct Replay {
-    /// A plan trace, a node trace, a snapshot (.snap), or a seed
+    /// A plan trace, a node recording, a snapshot (.snap), or a seed
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// Stop after so many events, or at a virtual time such as 1.5s
+    /// Stop after this number of events, or at a virtual time such as 1.5s
     #[arg(long, value_name = "STEP|TIME")]
     until: Option<Place>,
-    /// Stop after the first event that fits, such as 'event=deliver & node=n2 & kind=Store'; also message=, op=, fault=,
-    /// mark=
+    /// Stop after the first matching event, such as 'event=deliver & node=n2 & kind=Store'; other terms: message=, op=,
+    /// fault=, mark=
     #[arg(long = "break", value_name = "EXPR")]
     stop: Vec<String>,
-    /// Take commands from stdin: step, back, until, break, go, show, save, quit
+    /// Read debugger commands from stdin: step, back, until, break, go, show, save, quit
     #[arg(long)]
     interactive: bool,
-    /// Write the whole world down where the run stopped; `quorate replay FILE` goes on from there
+    /// Save a snapshot where the run stops; `quorate replay FILE` continues from it
     #[arg(long, value_name = "FILE.snap")]
     save_snapshot: Option<PathBuf>,
     #[command(flatten)]
@@ -71,7 +71,7 @@ impl Replay {
             }
             return interact(journey, self.stop.iter().cloned().zip(stops).collect(), inputs);
         }
-        // The verdict is the one document of `--format json`.
+        // With `--format json` the verdict must be the only document, so no events are printed.
         let start = (console.verbose > 0 && console.format != Format::Json).then(|| session.clone());
         let (session, halt) = self.walk(session, &stops);
         let mut out = console.result(&self.file)?;
@@ -120,14 +120,14 @@ impl Replay {
         Ok(match report.verdict {
             _ if parted.is_some() => Exit::Diverged,
             VerdictWord::Violation => Exit::Violation,
-            // A run that was asked to stop early is not expected to come to a verdict.
+            // A run that was stopped early on request is not expected to reach a verdict.
             VerdictWord::Unknown if early => Exit::Ok,
             VerdictWord::Unknown => Exit::Unknown,
             VerdictWord::Ok => Exit::Ok,
         })
     }
 
-    /// As far as was asked; and the event that it was asked to stop after, if it came.
+    /// Runs until `--until` or a break condition. Also returns the event that matched a condition, if any.
     fn walk(&self, mut session: Session, stops: &[Condition]) -> (Session, Option<Moment>) {
         if stops.is_empty()
             && let None | Some(Place::Step(_)) = self.until
@@ -154,12 +154,15 @@ impl Replay {
         let trace = recording::load(file)?;
         let steps = trace.steps.len();
         let (text, exit) = match trace.replay() {
-            Ok(_) => (format!("OK  {steps} steps, each answered as it was recorded\n"), Exit::Ok),
+            Ok(_) => (format!("OK  {steps} steps, all identical to the recording\n"), Exit::Ok),
             Err(divergence) => {
                 let at = divergence.step;
                 let step = &trace.steps[at];
                 let text = format!(
-                    "FAIL  step {at} of {steps} is answered otherwise\n  input     {:?}\n  recorded  {:?}\n  now       {:?}\n",
+                    "FAIL  step {at} of {steps} differs from the recording\n  \
+                     input     {:?}\n  \
+                     recorded  {:?}\n  \
+                     replayed  {:?}\n",
                     step.input, divergence.recorded, divergence.replayed
                 );
                 (text, Exit::Diverged)
@@ -172,7 +175,7 @@ impl Replay {
 
 fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanTrace>, early: bool) -> String {
     let mut text = block.to_string();
-    let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
     if let Some(parted) = parted {
         line(format!("NONDETERMINISTIC  {parted}"));
     }
@@ -180,7 +183,7 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
         && trace.core != version::core()
     {
         line(format!(
-            "recorded by other sources (core {}, here {}): digests are not compared",
+            "recorded by a different build (core {}, this build {}): digests are not compared",
             trace.core,
             version::core()
         ));
@@ -188,7 +191,7 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
     let verdict = match report.verdict {
         VerdictWord::Ok => "ok",
         VerdictWord::Violation => "violation",
-        VerdictWord::Unknown if early => "not judged: it was stopped early",
+        VerdictWord::Unknown if early => "not checked: the run was stopped early",
         VerdictWord::Unknown => "unknown",
     };
     let directives = trace.map_or(String::new(), |trace| match trace.plan.directives.len() {
@@ -205,7 +208,8 @@ fn text(report: &Report, parted: Option<&str>, block: &str, trace: Option<&PlanT
     text
 }
 
-/// Where a run by the same sources leaves what was recorded; nothing if it does not, or if the sources are others.
+/// Describes where a run diverges from its recording. Returns `None` if it does not, or if the trace was recorded by a
+/// build of different sources.
 pub(crate) fn parted(trace: &PlanTrace, report: &Report, early: bool) -> Option<String> {
     if trace.core.is_empty() || trace.core != version::core() {
         return None;
@@ -214,14 +218,14 @@ pub(crate) fn parted(trace: &PlanTrace, report: &Report, early: bool) -> Option<
     for recorded in trace.checkpoints.iter().filter(|recorded| recorded.step <= report.events) {
         let same = now.clone().find(|now| now.step == recorded.step).is_some_and(|now| now.digest == recorded.digest);
         if !same {
-            return Some(format!("this run has left the recorded one at or before event {}", recorded.step));
+            return Some(format!("this run diverged from the recording at or before event {}", recorded.step));
         }
     }
     let end = trace.end.filter(|_| !early)?;
     let same = end.end == report.events && end.digest == report.digest;
     (!same).then(|| {
         format!(
-            "this run ends after {} events with q:{:016x}, the recorded one after {} with q:{:016x}",
+            "this run ends after {} events with q:{:016x}, but the recording ends after {} with q:{:016x}",
             report.events, report.digest, end.end, end.digest
         )
     })

@@ -1,4 +1,4 @@
-//! `quorate serve`: one node, in the foreground.
+//! `quorate serve`: runs one node in the foreground.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -17,25 +17,25 @@ use crate::cli::files::Files;
 /// Run one node of the store
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Serve {
-    /// The configuration file; quorate.toml here, if there is one, by default
+    /// Configuration file; defaults to quorate.toml in the current directory, if it exists
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Sets one key, over file and environment
+    /// Set one configuration key, overriding the file and the environment
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// Join the cluster of which these are members, by their peer addresses: a short form of --set cluster.seeds=…
+    /// Join an existing cluster through the peer addresses of its members; short for --set cluster.seeds=…
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
-    /// Say what is wrong with the configuration or the data directory, and start nothing
+    /// Check the configuration and the data directory, then exit
     #[arg(long, conflicts_with = "print_config")]
     check_config: bool,
-    /// Print every value and where it comes from, and start nothing
+    /// Print every configuration value and its source, then exit
     #[arg(long)]
     print_config: bool,
-    /// Print a configuration file with every key at its default, and start nothing
+    /// Print a configuration file with every key at its default, then exit
     #[arg(long, conflicts_with_all = ["print_config", "check_config", "config"])]
     example_config: bool,
-    /// The process that started this one: when it is gone, however that came, this one must not stay
+    /// ID of the parent process; this process is killed when the parent exits for any reason
     #[arg(long, hide = true, value_name = "PID")]
     ends_with: Option<u32>,
 }
@@ -73,13 +73,14 @@ impl Serve {
             for warning in check_data_dir(&settings).map_err(failure)? {
                 console.complain("warning", warning);
             }
-            console.note("the configuration is fit to run");
+            console.note("the configuration is valid");
             return Ok(Exit::Ok);
         }
         let (again, located) = (self.clone(), config.sections.node.data_dir);
         let reload = move || {
             let mut config = again.load()?;
-            // The location is chosen once, so that an unchanged key is not reported as a change.
+            // The data directory is located only at startup. Reuse the result, so that an unchanged key is not reported
+            // as a change.
             if config.sections.node.data_dir == configured {
                 config.sections.node.data_dir.clone_from(&located);
             }
@@ -88,7 +89,9 @@ impl Serve {
         match run(settings, reload) {
             Ok(Stopped::Asked(Signal::Interrupted)) => Ok(Exit::Interrupted),
             Ok(Stopped::Asked(Signal::Terminated)) => Ok(Exit::Terminated),
-            Ok(Stopped::ToRejoin) => start_again().context("cannot start again; do that by hand").or_exit(Exit::Io),
+            Ok(Stopped::ToRejoin) => {
+                start_again().context("cannot restart automatically; restart the node manually").or_exit(Exit::Io)
+            }
             Err(error) => Err(failure(error)),
         }
     }
@@ -115,23 +118,23 @@ impl Serve {
     }
 }
 
-/// This process becomes what it was at its start, under the same number: whoever watches over it notices nothing, and no thread or
-/// open file of the last life is left. Returns only if that fails.
+/// Restarts this process with `exec` and its original arguments. The process ID stays the same, so a supervisor notices
+/// nothing, and no thread or open file survives. Returns only on failure.
 fn start_again() -> std::io::Result<Exit> {
     let mut arguments = std::env::args_os();
     Err(Command::new(current_exe::path()?).arg0(arguments.next().unwrap_or_default()).args(arguments).exec())
 }
 
-/// From now on the end of the parent is a SIGKILL, which also ends a process that is stopped. Only Linux has that;
-/// elsewhere a parent that is killed leaves its children.
+/// Arranges for SIGKILL when the parent exits, which also terminates a stopped process. This works only on Linux;
+/// elsewhere, a killed parent leaves its children running.
 fn end_with(parent: u32) -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{Signal, getppid, set_parent_process_death_signal};
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // It may have ended before.
+        // The parent may have exited before the call above.
         if getppid().is_none_or(|now| now.as_raw_nonzero().get().unsigned_abs() != parent) {
-            return Err(std::io::Error::other("whoever started this process is gone"));
+            return Err(std::io::Error::other("the parent process has already exited"));
         }
     }
     #[cfg(not(target_os = "linux"))]
@@ -144,7 +147,7 @@ fn failure(error: ServeError) -> Failure {
     Failure { exit, error: error.into() }
 }
 
-/// All problems at once, one line each.
+/// Builds a usage error that lists all problems, one per line.
 fn wrong(problems: &Problems) -> Failure {
-    Failure::usage(format!("the configuration cannot be used:\n  {}", problems.0.join("\n  ")))
+    Failure::usage(format!("invalid configuration:\n  {}", problems.0.join("\n  ")))
 }

@@ -9,7 +9,7 @@ use super::console::Console;
 use super::exit::{Exit, Failure, OrExit};
 use super::version;
 
-/// The run at the event where the snapshot was taken.
+/// Loads a snapshot and returns the session at the event where it was taken.
 pub(crate) fn resume(file: &Path, console: &Console) -> Result<Session, Failure> {
     let name = file.display();
     let bytes = std::fs::read(file).with_context(|| name.to_string()).or_exit(Exit::Io)?;
@@ -36,12 +36,12 @@ fn report(file: &Path, session: &Session, rerun: &Rerun, console: &Console) {
         version::core(),
     );
     if rerun.is_identical {
-        return console.note(format!("{what_happened}; the run is the same up to there"));
+        return console.note(format!("{what_happened}; the run is identical up to that event"));
     }
     let difference = if session.events() < *saved_events {
         format!("it ends after {} events", session.events())
     } else {
-        format!("its digest there is q:{:016x}, the snapshot's is q:{saved_digest:016x}", session.digest())
+        format!("its digest at that event is q:{:016x}, the snapshot's is q:{saved_digest:016x}", session.digest())
     };
     console.complain("warning", format!("{what_happened}; the run now differs: {difference}"));
 }

@@ -1,4 +1,4 @@
-//! `quorate trace check-all|show|record|why|diff|html`: the committed corpus, and a look into a trace.
+//! `quorate trace check-all|show|record|why|diff|html`: checks the trace corpus and inspects single traces.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use super::replay::parted;
 use super::sim::select::{Selection, Subject, load};
 use super::{html, panics, recording, units, version, why};
 
-/// Look at recorded runs, and check them all
+/// Inspect and check recorded runs
 #[derive(Args, Debug)]
 pub(crate) struct Trace {
     #[command(subcommand)]
@@ -36,25 +36,25 @@ enum TraceCommand {
     Html(html::Html),
 }
 
-/// Run every trace of a folder and compare with what it expects
+/// Run every trace in a directory and compare it with its expected result
 #[derive(Args, Debug)]
 struct CheckAll {
-    /// The folder; folders in it too
+    /// Directory to search, including subdirectories
     #[arg(default_value = "traces")]
     folder: PathBuf,
     #[command(flatten)]
     file: ResultFile,
 }
 
-/// Print a trace as people read it
+/// Print a trace in human-readable form
 #[derive(Args, Debug)]
 struct Show {
-    /// A plan trace, or a node recording (NAME.node.jsonl) of any build
+    /// A plan trace, or a node recording (NAME.node.jsonl) from any build
     trace: PathBuf,
-    /// Only what concerns this node, such as n2
+    /// Show only what involves this node, such as n2
     #[arg(long, value_parser = node, value_name = "NODE")]
     node: Option<NodeId>,
-    /// Only operations on this key
+    /// Show only operations on this key
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
@@ -63,7 +63,7 @@ struct Show {
     file: ResultFile,
 }
 
-/// Run a trace or a seed and record one node's life, for `quorate replay`
+/// Run a trace or a seed and record one node's inputs and effects, for `quorate replay`
 #[derive(Args, Debug)]
 struct Record {
     /// A plan trace, or a seed
@@ -71,17 +71,17 @@ struct Record {
     subject: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// Which node, such as n2
+    /// Node to record, such as n2
     #[arg(long, value_parser = node, value_name = "NODE")]
     node: NodeId,
-    /// Where the node trace goes: NAME.node.jsonl
+    /// Output file for the recording: NAME.node.jsonl
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
 }
 
 fn node(text: &str) -> Result<NodeId, String> {
     let number = text.strip_prefix('n').and_then(|digits| digits.parse().ok()).filter(|number| *number > 0);
-    number.map(NodeId).ok_or_else(|| format!("'{text}' is no node; write n1, n2, ..."))
+    number.map(NodeId).ok_or_else(|| format!("'{text}' is not a node name; expected n1, n2, ..."))
 }
 
 impl Trace {
@@ -98,10 +98,10 @@ impl Trace {
     }
 }
 
-/// What became of one trace.
+/// The result of checking one trace.
 struct Checked {
     file: PathBuf,
-    /// Why it is not as expected.
+    /// The exit code and reason, if the result is not as expected.
     problem: Option<(Exit, String)>,
     verdict: String,
     compared_digests: bool,
@@ -112,8 +112,8 @@ impl CheckAll {
         let started = Instant::now();
         if !self.folder.is_dir() {
             let error = anyhow::anyhow!(
-                "there is no folder {}; name a folder that contains .trace.jsonl or .node.jsonl files: \
-                 quorate trace check-all FOLDER",
+                "{} is not a directory; name a directory that contains .trace.jsonl or .node.jsonl files: quorate \
+                 trace check-all FOLDER",
                 self.folder.display()
             );
             return Err(Failure { exit: Exit::Io, error });
@@ -122,7 +122,7 @@ impl CheckAll {
         collect(&self.folder, &mut files)?;
         files.sort();
         if files.is_empty() {
-            let error = anyhow::anyhow!("there is no trace in {}", self.folder.display());
+            let error = anyhow::anyhow!("no traces found in {}", self.folder.display());
             return Err(Failure { exit: Exit::NothingRun, error });
         }
         Files::default().reads(&files).writes("--output", &self.file.output).check()?;
@@ -149,7 +149,7 @@ impl CheckAll {
             }
         };
         finish(out.write_all(text.as_bytes()).and_then(|()| out.flush()))?;
-        // A mismatch outweighs a trace that cannot be read any more.
+        // A mismatch takes precedence over an unreadable trace.
         let exits: Vec<Exit> = checked.iter().filter_map(|checked| Some(checked.problem.as_ref()?.0)).collect();
         let order = [Exit::Violation, Exit::Diverged, Exit::Usage, Exit::Io, Exit::Incompatible];
         Ok(order.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Ok))
@@ -186,9 +186,9 @@ fn check(file: PathBuf) -> Checked {
     let expected = &trace.expect;
     let same_property = expected.property.as_deref().is_none_or(|expected| property == Some(expected));
     let problem = if report.verdict != expected.verdict || !same_property {
-        let words = report.first().map(|violation| violation.words.as_str()).unwrap_or("every promise holds");
+        let words = report.first().map(|violation| violation.words.as_str()).unwrap_or("all properties hold");
         let expected = describe(expected.verdict, expected.property.as_deref());
-        Some((Exit::Violation, format!("expected {expected}, came to {}: {words}", describe(report.verdict, property))))
+        Some((Exit::Violation, format!("expected {expected}, got {}: {words}", describe(report.verdict, property))))
     } else {
         parted(&trace, &report, false).map(|words| (Exit::Diverged, words))
     };
@@ -200,7 +200,8 @@ fn check(file: PathBuf) -> Checked {
     }
 }
 
-/// A node trace is for the sources that wrote it; elsewhere its snapshot may not even be readable.
+/// Checks a node recording. It applies only to the build that wrote it; another build may not even be able to read its
+/// snapshot.
 fn check_node(file: PathBuf) -> Checked {
     let outcome = recording::load(&file);
     let (problem, verdict, compared_digests) = match outcome {
@@ -208,7 +209,7 @@ fn check_node(file: PathBuf) -> Checked {
         Ok(trace) => match trace.replay() {
             Ok(_) => (None, "every step as recorded", true),
             Err(divergence) => {
-                let words = format!("step {} is answered otherwise", divergence.step);
+                let words = format!("step {} differs from the recording", divergence.step);
                 (Some((Exit::Diverged, words)), "diverged", true)
             }
         },
@@ -262,7 +263,7 @@ impl Show {
         }
         let text = match console.format {
             Format::Text => self.text(&trace),
-            // The file's own lines are its machine form.
+            // The trace file is already in a machine-readable format.
             Format::Json | Format::Jsonl => trace.write(),
         };
         console.print(&self.file, &text)?;
@@ -272,7 +273,7 @@ impl Show {
     fn text(&self, trace: &PlanTrace) -> String {
         let PlanTrace { name, core, expect, origin, plan, end, .. } = trace;
         let mut text = String::new();
-        let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+        let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
         line(format!(
             "{name}  scenario={}  expects {}",
             plan.scenario,
@@ -329,17 +330,20 @@ impl Record {
         Files::default().reads(self.subject.file()).writes("--output", [&self.output]).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         if self.node.0 > plan.shape.cluster.nodes {
-            return Err(Failure::usage(format!("this cluster has n1 to n{}", plan.shape.cluster.nodes)));
+            return Err(Failure::usage(format!(
+                "no such node: this cluster has nodes n1 to n{}",
+                plan.shape.cluster.nodes
+            )));
         }
         let (_, trace) = record(&plan, self.node);
         let Some(mut trace) = trace else {
-            let error = anyhow::anyhow!("{} never ran", self.node);
+            let error = anyhow::anyhow!("{} was never started in this run, so there is nothing to record", self.node);
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         trace.core = version::core().to_string();
         let mut out = create(&self.output)?;
         finish(out.write_all(trace.write().as_bytes()).and_then(|()| out.flush()))?;
-        console.note(format!("{} steps of {} in {}", trace.steps.len(), self.node, self.output.display()));
+        console.note(format!("recorded {} steps of {} to {}", trace.steps.len(), self.node, self.output.display()));
         Ok(Exit::Ok)
     }
 }

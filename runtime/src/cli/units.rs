@@ -1,6 +1,6 @@
-//! Durations, sizes, rates and counts as people write them: `250ms`, `10s`, `1MiB`, `1e5`.
+//! Parsers for durations, sizes and counts on the command line: `250ms`, `10s`, `1MiB`, `1e5`.
 //!
-//! A bare number is refused where a unit would be guessed.
+//! A bare number is rejected if its unit would be ambiguous.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ const SIZES: [(&str, u64); 7] = [
     ("B", 1),
 ];
 
-/// `1 seed`, `2,000 seeds`.
+/// Formats a number of seeds: `1 seed`, `2,000 seeds`.
 pub(crate) fn seeds(count: u64) -> String {
     format!("{} seed{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
-/// `250ms`, `1.5s`, `2m`, `1h`.
+/// Parses a duration: `250ms`, `1.5s`, `2m`, `1h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     const UNITS: [(&str, u64); 6] = [
         ("ns", 1),
@@ -34,17 +34,18 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     ];
     scaled(text, &UNITS)
         .map(Duration::from_nanos)
-        .ok_or_else(|| format!("'{text}' is no duration; write a number with its unit, such as 250ms, 10s or 2m"))
+        .ok_or_else(|| format!("'{text}' is not a duration; expected a number with a unit, such as 250ms, 10s or 2m"))
 }
 
-/// `256B`, `4KiB`, `1MiB`; a bare number is bytes.
+/// Parses a size: `256B`, `4KiB`, `1MiB`. A bare number means bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
     let bare = text.parse::<u64>().ok();
-    bare.or_else(|| scaled(text, &SIZES))
-        .ok_or_else(|| format!("'{text}' is no size; write bytes, or a number with its unit, such as 4KiB or 1MiB"))
+    bare.or_else(|| scaled(text, &SIZES)).ok_or_else(|| {
+        format!("'{text}' is not a size; expected a number of bytes, or a number with a unit, such as 4KiB or 1MiB")
+    })
 }
 
-/// `1000`, `1e5`, `10k`.
+/// Parses a count: `1000`, `1e5`, `10k`.
 #[cfg_attr(not(feature = "store"), allow(dead_code))]
 pub(crate) fn count(text: &str) -> Result<u64, String> {
     let exponent = || {
@@ -55,10 +56,10 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
     plain
         .or_else(exponent)
         .or_else(|| scaled(text, &[("k", 1_000), ("M", 1_000_000)]))
-        .ok_or_else(|| format!("'{text}' is no count; write 1000, 1e5 or 10k"))
+        .ok_or_else(|| format!("'{text}' is not a count; expected a number such as 1000, 1e5 or 10k"))
 }
 
-/// A decimal number with a unit from the table, rounded down to the smallest unit.
+/// Parses a decimal number followed by one of `units`, rounding down to the base unit.
 fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let at = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(at);

@@ -1,4 +1,4 @@
-//! `quorate version`: which build this is.
+//! `quorate version`: identifies the build.
 
 use std::sync::LazyLock;
 
@@ -12,24 +12,24 @@ pub(super) use crate::build_info::{COMMIT, short_commit};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const FEATURES: &[&str] = if cfg!(feature = "store") { &["store"] } else { &[] };
 
-/// What `--version` says.
+/// The output of `--version`.
 pub(crate) const LINE: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("QUORATE_COMMIT"), ")");
 
-/// Print version, commit and schemas
+/// Print the version, commit and schema versions
 #[derive(Args, Debug)]
 pub(crate) struct Version {
     #[command(flatten)]
     file: ResultFile,
 }
 
-/// Fingerprint of the sources that decide what a simulated run does.
+/// Returns the fingerprint of the source files that determine the behaviour of a simulated run.
 pub(crate) fn core() -> &'static str {
     static CORE: LazyLock<String> = LazyLock::new(quorate_sim::build_fingerprint);
     &CORE
 }
 
-/// The commit and whether what is checked out has changed since: `3f2c1ab (clean)`. Outside a checkout of that commit
-/// only the commit is known.
+/// Returns the commit and the state of the working tree, such as `3f2c1ab (clean)`. Outside a checkout of that commit,
+/// returns only the commit.
 pub(crate) fn commit_state() -> String {
     let git = |arguments: &[&str]| {
         let output = std::process::Command::new("git").args(arguments).output().ok()?;

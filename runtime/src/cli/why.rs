@@ -1,6 +1,7 @@
-//! `quorate trace why` and `quorate trace diff`: why a run fails, and where two runs part.
+//! `quorate trace why` explains why a run fails, and `quorate trace diff` finds where two runs diverge.
 //!
-//! What is necessary is found by running again without it; from when on nothing could be done, by running other futures.
+//! `why` finds the necessary causes by rerunning without each candidate. It finds the event from which the failure is
+//! inevitable by running alternative continuations.
 
 use std::fmt::Write;
 use std::str::FromStr;
@@ -20,18 +21,18 @@ use super::sim::select::{Selection, Subject};
 use super::sim::verify::part;
 use super::units;
 
-/// Records of one kind that are listed in text.
+/// Maximum number of entries per section in text output.
 const LISTED_MAX: usize = 24;
 
-/// Name what a failure needs, and from when on it was inevitable
+/// Find the causes of a failure, and the event from which it was inevitable
 #[derive(Args, Debug)]
 pub(super) struct Why {
-    /// A plan trace that fails, or a seed; a shrunk one is answered sooner
+    /// A failing plan trace, or a seed; a shrunk trace is faster to analyze
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     subject: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// How long to ask
+    /// Time limit for the analysis
     #[arg(long, default_value = "60s", value_parser = units::duration, value_name = "TIME")]
     time: Duration,
     #[command(flatten)]
@@ -43,7 +44,7 @@ impl Why {
         Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
         let (plan, _) = self.selection.plan(&self.subject)?;
         let Some(why) = why(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
-            let error = anyhow::anyhow!("this run does not fail; there is nothing to explain");
+            let error = anyhow::anyhow!("this run does not fail, so there is nothing to explain");
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         let text = match console.format {
@@ -64,14 +65,14 @@ fn seconds(micros: u64) -> String {
 }
 
 fn text(why: &causality::Why, words: &str, of: (usize, usize)) -> String {
-    format!("{} is broken after {} events\n  {words}\n{}", why.property.name(), why.events, needs(why, of))
+    format!("{} is violated after {} events\n  {words}\n{}", why.property.name(), why.events, needs(why, of))
 }
 
-/// What a failure takes, of so many operations and faults.
+/// Lists the necessary causes of a failure. `totals` is the number of operations and of faults in the plan.
 pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
     let mut text = String::new();
     let mut section = |title: String, lines: Vec<String>| {
-        writeln!(text, "{title}").expect("a string takes all");
+        writeln!(text, "{title}").expect("writing to a String cannot fail");
         let more = lines.len().saturating_sub(LISTED_MAX);
         lines.into_iter().take(LISTED_MAX).for_each(|line| text += &format!("  {line}\n"));
         if more > 0 {
@@ -87,24 +88,26 @@ pub(super) fn needs(why: &causality::Why, of: (usize, usize)) -> String {
     section(format!("necessary faults, {} of {}", why.faults.len(), of.1), faults.collect());
     if !why.directives.is_empty() {
         let lines = why.directives.iter().map(|directive| format!("{}  {:?}", directive.message, directive.act));
-        section("necessary decisions about messages".to_string(), lines.collect());
+        section("necessary message directives".to_string(), lines.collect());
     }
     let messages =
         why.messages.iter().map(|(step, at, message)| format!("{}  event {step:<6} {message}", seconds(*at)));
     section(format!("necessary messages, {}", why.messages.len()), messages.collect());
     text += &match why.inevitable_from {
-        Some((0 | 1, _)) => "it fails with any luck: these operations are enough\n".to_string(),
+        Some((0 | 1, _)) => "inevitable from the start: these operations fail with every seed tried\n".to_string(),
         Some((step, at)) => {
             let at = seconds(at);
-            format!("inevitable from event {step}, {at}: it fails with other luck, and if everything is healed there\n")
+            format!(
+                "inevitable from event {step}, {at}: from there it also fails with other seeds, and with all faults \
+                 healed\n"
+            )
         }
-        None => {
-            "never inevitable: up to the last event it can still end well, with other luck or with everything healed\n"
-                .to_string()
-        }
+        None => "never inevitable: until the last event, the run can still pass with another seed or with all faults \
+             healed\n"
+            .to_string(),
     };
     if why.out_of_time {
-        text += "time ran out: not everything was asked about (--time)\n";
+        text += "time limit reached: the analysis is incomplete (raise --time)\n";
     }
     text
 }
@@ -120,18 +123,18 @@ fn object(why: &causality::Why) -> Value {
     })
 }
 
-/// Find the first event at which two runs part, with the states of the nodes that differ
+/// Find the first event at which two runs diverge, and show how the node states differ
 #[derive(Args, Debug)]
 pub(super) struct Diff {
     /// A plan trace, a snapshot or a seed
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     left: Subject,
-    /// Another
+    /// The trace, snapshot or seed to compare it with
     #[arg(value_parser = Subject::from_str, value_name = "TRACE|SEED")]
     right: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// Walk each in a process of its own: what differs between processes alone is seen only so
+    /// Run each in its own process, to detect nondeterminism that shows only between processes
     #[arg(long)]
     apart: bool,
     #[command(flatten)]
@@ -145,7 +148,7 @@ impl Diff {
             .reads(self.right.file())
             .writes("--output", &self.file.output)
             .check()?;
-        // What cannot be read is told here, where it is known why.
+        // Load both runs here even with `--apart`, so that an unreadable input is reported with its cause.
         let (left, _) = self.selection.begin(&self.left, console)?;
         let (right, _) = self.selection.begin(&self.right, console)?;
         if self.apart {
@@ -153,7 +156,7 @@ impl Diff {
         }
         let parting = bisect(left, right);
         let text = match (console.format, &parting) {
-            (Format::Text, None) => "OK  the two runs are one\n".to_string(),
+            (Format::Text, None) => "OK  the two runs are identical\n".to_string(),
             (Format::Text, Some(parting)) => parting.to_string(),
             (Format::Json | Format::Jsonl, parting) => format!("{}\n", difference(parting.as_ref())),
         };
@@ -164,11 +167,13 @@ impl Diff {
     fn run_apart(&self, console: &Console) -> Ended {
         let subjects = [&self.left, &self.right].map(ToString::to_string);
         let parted = part([&subjects[0], &subjects[1]], &self.selection.flags()).or_exit(Exit::Io)?;
-        console
-            .print(&self.file, &parted.clone().unwrap_or_else(|| console.verdict("OK  the two runs are one") + "\n"))?;
+        console.print(
+            &self.file,
+            &parted.clone().unwrap_or_else(|| console.verdict("OK  the two runs are identical") + "\n"),
+        )?;
         Ok(match parted {
             None => Exit::Ok,
-            // The same input has given two different runs.
+            // The same input produced two different runs.
             Some(_) if self.left == self.right => Exit::Diverged,
             Some(_) => Exit::Violation,
         })

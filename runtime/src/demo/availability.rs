@@ -1,22 +1,26 @@
-//! What clients notice of a node that is lost: those of the others.
+//! Measures how the loss of one node affects the clients of the other nodes.
 //!
-//! Of writes to registers and to other keys the longest silence counts: neither must stand still behind the other. Chains are told
-//! apart: one that has lost a member waits for the cluster to decide that it is out, and so for whoever leads the cluster.
-//! Whoever asks the lost node itself is passed over, and so are the errors of its own clients, who try elsewhere what it has begun.
+//! For registers and default keys, the longest write gap of either kind counts, so that progress on one does not hide a
+//! stall on the other. Chains are measured separately: a chain that has lost a member waits for the configuration
+//! change that removes it, and therefore depends on the Raft leader.
+//!
+//! Requests sent to the lost node are ignored, as are the errors of its own clients, which retry its unfinished
+//! operations elsewhere.
 
 use quorate_server::client::Verb;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-/// Whether a key is kept by a chain.
+/// Returns whether a key is in the chain keyspace.
 pub(super) fn is_chained(key: &str) -> bool {
     key.starts_with("cas:")
 }
 
-/// See the module's page.
+/// Observes client operations while one node is lost.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
-    /// How many operations nobody knows the end of, the lost node's included: of chains, and of all other keys.
+    /// The number of operations with an unknown outcome, including those on the lost node: for chain keys, and for all
+    /// other keys.
     unknown: [Cell<u64>; 2],
     seen: RefCell<Option<Seen>>,
 }
@@ -24,40 +28,40 @@ pub(super) struct Witness {
 #[derive(Debug)]
 struct Seen {
     lost: usize,
-    /// When a write was acknowledged last: to a chain, to a register, to another key.
+    /// The time of the last acknowledged write to a chain, a register and a default key.
     last_writes: [Instant; 3],
     noticed: Noticed,
 }
 
-/// What there was to notice.
+/// The impact of one fault on clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Noticed {
-    /// Of keys that chains keep.
+    /// The impact on chain keys.
     pub(super) chains: Losses,
-    /// Of all others.
+    /// The impact on all other keys.
     pub(super) others: Losses,
 }
 
-/// What it has cost.
+/// The impact on one class of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Losses {
     /// The longest time without an acknowledged write.
     pub(super) silence: Duration,
-    /// Requests that were refused, or not answered.
+    /// The number of requests that were rejected or got no reply.
     pub(super) errors: u64,
-    /// Operations of all clients that may have happened or not.
+    /// The number of operations with an unknown outcome, over all clients.
     pub(super) unknown: u64,
 }
 
 impl Witness {
-    /// A node is lost now.
+    /// Starts a measurement for the loss of node `lost`.
     pub(super) fn begin(&self, lost: usize) {
         let [chains, others] = [0, 1].map(|of| Losses { unknown: self.unknown[of].get(), ..Losses::default() });
         let noticed = Noticed { chains, others };
         self.seen.replace(Some(Seen { lost, last_writes: [Instant::now(); 3], noticed }));
     }
 
-    /// A node has served an operation on a key, or not; it was a client of that one, or of another node.
+    /// Records whether node `via` served an operation. `client_of` is the node that the client is pinned to, if any.
     pub(super) fn heard(&self, (client_of, via): (Option<usize>, usize), verb: Verb, key: &str, is_served: bool) {
         if let Some(seen) = &mut *self.seen.borrow_mut()
             && seen.lost != via
@@ -70,15 +74,15 @@ impl Witness {
         }
     }
 
-    /// Nobody knows whether something was done.
+    /// Records an operation with an unknown outcome.
     pub(super) fn is_unknown(&self, key: &str) {
         let count = &self.unknown[usize::from(!is_chained(key))];
         count.set(count.get() + 1);
     }
 
-    /// All that was noticed since the node was lost.
+    /// Ends the measurement and returns the impact since the node was lost.
     pub(super) fn end(&self) -> Noticed {
-        let mut seen = self.seen.take().expect("what ends has begun");
+        let mut seen = self.seen.take().expect("a measurement is in progress");
         (0..3).for_each(|kind| seen.wrote(kind));
         let mut noticed = seen.noticed;
         for (of, losses) in [&mut noticed.chains, &mut noticed.others].into_iter().enumerate() {
@@ -127,7 +131,7 @@ mod tests {
         witness.is_unknown("cas:k");
         let Noticed { chains, others } = witness.end();
         assert!(others.silence >= 2 * pause, "no register was written: {others:?}");
-        assert!(chains.silence < others.silence, "a chain was: {chains:?}");
+        assert!(chains.silence < others.silence, "a chain was written: {chains:?}");
         assert_eq!((others.errors, others.unknown, chains.errors, chains.unknown), (1, 1, 0, 1));
     }
 }

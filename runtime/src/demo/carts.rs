@@ -1,12 +1,14 @@
-//! Clients that fill carts together, in keys that keep siblings.
+//! Shopping cart workload: clients concurrently add items to keys that keep siblings.
 //!
-//! A cart is a text with a thing a line. Whoever puts one in reads the cart, joins all values that it has, and writes the
-//! whole with the context of that read; now and then somebody does not look first, and leaves a value of its own. A full
-//! cart is taken away, with what was seen in it. So whatever was acknowledged and not taken away must be there in the end,
-//! in one value or another: that is all that is judged, and nothing that clocks or nodes say is believed.
+//! A cart is a text with one item per line. To add an item, a client reads the cart, merges all siblings and writes the
+//! result with the context of that read. Occasionally a client writes without reading first, which creates a sibling. A
+//! full cart is deleted, together with the items that were read from it.
 //!
-//! Source: the shopping cart of DeCandia et al., *Dynamo* (SOSP 2007), section 4.4. As there, a thing may come back after
-//! the cart was taken away, by a write that nobody had heard the end of.
+//! The only property checked is that every acknowledged item that was not deleted is in some sibling at the end. The
+//! check does not rely on clocks or on anything that the nodes report.
+//!
+//! See the shopping cart in DeCandia et al., *Dynamo* (SOSP 2007), section 4.4. As described there, a deleted item can
+//! reappear, here through a write with an unknown outcome.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,28 +24,28 @@ use super::partition_probe::{Behind, Promise, Served};
 use quorate_server::client::{Answer, Answered, Asked, Connection, Verb, ask};
 
 const CARTS: u32 = 4;
-/// So many clients; few, so that what they do takes little of what the others have.
+/// Number of clients. It is small, so that this workload takes little capacity from the main one.
 const SHOPPERS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(50);
-/// A cart with so many things is taken away, so that carts do not grow for ever.
+/// Number of items at which a cart is deleted, so that carts do not grow without bound.
 const FULL: usize = 200;
 const PATIENCE: Duration = Duration::from_millis(2_500);
 
-/// See the module's page.
+/// The cart workload: its clients and the expected contents of each cart.
 pub(super) struct Carts {
     addresses: Vec<String>,
     pub(super) behind: Behind,
-    /// What must be in each cart.
+    /// The items that must be in each cart.
     wanted: RefCell<BTreeMap<String, Wanted>>,
     stopped: Cell<bool>,
     running: RefCell<Vec<JoinHandle<()>>>,
 }
 
-/// What must be in a cart.
+/// The items that must be in one cart.
 #[derive(Debug, Default)]
 struct Wanted {
     acknowledged: BTreeSet<String>,
-    /// Things that somebody saw and took away before whoever had put them in heard that they were there.
+    /// Items that were read and deleted before their writer received its acknowledgement.
     gone: BTreeSet<String>,
 }
 
@@ -60,18 +62,18 @@ impl Wanted {
     }
 }
 
-/// What the carts came to.
+/// The result of checking the carts.
 pub(super) struct Counted {
-    /// Things that were looked for.
+    /// The number of items checked.
     pub(super) things: usize,
-    /// What was wrong.
+    /// The violations found.
     pub(super) findings: Vec<String>,
-    /// How many requests were served behind cuts.
+    /// The requests served during partitions.
     pub(super) behind: Served,
 }
 
 impl Carts {
-    /// Sends the shoppers off; so many nodes make a write.
+    /// Starts the clients. `w` is the write quorum.
     pub(super) fn open(addresses: Vec<String>, w: usize, seed: u64) -> Rc<Self> {
         let (wanted, stopped, running) = Default::default();
         let carts = Rc::new(Carts { addresses, behind: Behind::new(Promise::Sloppy { w }), wanted, stopped, running });
@@ -82,16 +84,17 @@ impl Carts {
         carts
     }
 
-    /// Lets every shopper finish what it is at.
+    /// Stops the clients after their current operations.
     pub(super) async fn close(&self) {
         self.stopped.set(true);
         let running = self.running.take();
         for ended in join_all(running).await {
-            ended.expect("a shopper does not panic");
+            ended.expect("a cart client does not panic");
         }
     }
 
-    /// Looks into every cart, once all nodes are there again. What others have kept for homes has to come to them by itself.
+    /// Checks every cart, once all nodes are available again. Retries until `timeout`, because hints must be handed off
+    /// without outside help.
     pub(super) async fn count(self: &Rc<Self>, level: &str, patience: Duration) -> Counted {
         let mut reader = Shopper::new(Rc::clone(self), SHOPPERS, 0);
         let until = Instant::now() + patience;
@@ -114,11 +117,11 @@ impl Carts {
     }
 }
 
-/// What is wrong with a cart in which that was seen.
+/// Describes the expected items that are missing from `seen`, if any.
 fn missing(cart: &str, wanted: &BTreeSet<String>, seen: &BTreeSet<String>) -> Option<String> {
     let mut lost = wanted.difference(seen);
     let first = lost.next()?;
-    Some(format!("{cart} lost {} acknowledged things, {first} among them", 1 + lost.count()))
+    Some(format!("{cart} lost {} acknowledged items, including {first}", 1 + lost.count()))
 }
 
 struct Shopper {
@@ -153,7 +156,7 @@ impl Shopper {
         }
     }
 
-    /// All that is in a cart, and the context of that.
+    /// Reads a cart. Returns the items of all its siblings, and the context of the read.
     async fn look(&mut self, cart: &str, level: Option<&str>) -> Option<(BTreeSet<String>, Option<String>)> {
         let asked = Asked { key: cart.as_bytes(), level, ..Asked::default() };
         let Answered { answer, siblings, context, .. } = self.ask(Verb::Get, &asked).await?;
@@ -167,7 +170,7 @@ impl Shopper {
         Some((things.collect(), context))
     }
 
-    /// Puts one more thing into a cart that holds these.
+    /// Writes `items` plus one new item to the cart.
     async fn write(&mut self, cart: &str, mut things: BTreeSet<String>, context: Option<String>) {
         self.put += 1;
         let thing = format!("{}-{}", self.name, self.put);
@@ -182,13 +185,13 @@ impl Shopper {
     }
 
     async fn take_away(&mut self, cart: &str, seen: &BTreeSet<String>, context: Option<String>) {
-        // Whatever becomes of that: it may happen from now on.
+        // Stop expecting these items whatever the reply is, because the delete may take effect from now on.
         self.carts.wanted.borrow_mut().entry(cart.to_owned()).or_default().take_away(seen);
         let asked = Asked { key: cart.as_bytes(), context: context.as_deref(), ..Asked::default() };
         self.ask(Verb::Delete, &asked).await;
     }
 
-    /// Asks some node; `None` where no answer came.
+    /// Sends a request to a random node. Returns `None` if there was no reply.
     async fn ask(&mut self, verb: Verb, asked: &Asked<'_>) -> Option<Answered> {
         let via = self.rng.random_range(0..self.connections.len());
         let begun = self.carts.behind.begin(via);
@@ -229,6 +232,6 @@ mod tests {
         let set = |things: &[&str]| things.iter().map(|thing| (*thing).to_owned()).collect::<BTreeSet<_>>();
         assert_eq!(missing("c", &set(&["a", "b"]), &set(&["a", "b", "x"])), None);
         let lost = missing("c", &set(&["a", "b", "d"]), &set(&["d"])).unwrap();
-        assert_eq!(lost, "c lost 2 acknowledged things, a among them");
+        assert_eq!(lost, "c lost 2 acknowledged items, including a");
     }
 }

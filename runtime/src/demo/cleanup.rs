@@ -1,7 +1,7 @@
-//! Who clears up behind a demo that had no time to do so itself.
+//! Removes the demo's directory if the demo is killed before it can do so itself.
 //!
-//! A second process waits at a pipe that the demo holds open. When the demo ends, by whatever signal, the pipe ends, and
-//! the folder is removed unless the demo has said that it stays. The nodes go by themselves (`serve --ends-with`).
+//! A helper process reads from a pipe that the demo holds open. However the demo exits, the pipe closes, and the helper
+//! removes the directory unless the demo has told it to keep it. The nodes exit on their own (`serve --ends-with`).
 
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
@@ -14,35 +14,35 @@ use anyhow::Context;
 use crate::cli::current_exe;
 use crate::cli::exit::{Ended, Exit};
 
-/// What the demo says of a folder that stays.
+/// The message that tells the helper to keep the directory.
 const STAYS: &[u8] = b"it stays";
-/// Nodes may write for a moment after their end was decided.
+/// Time limit for retrying the removal, since nodes may still write briefly after they were told to exit.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The waiting process, as the demo holds it.
+/// The demo's handle to the cleanup process.
 #[derive(Debug)]
 pub(super) struct Broom(Child);
 
 impl Broom {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
-        let executable = current_exe::path().context("the path of this executable")?;
+        let executable = current_exe::path().context("cannot find the path of this executable")?;
         let mut command = Command::new(executable);
         command.args(["demo", "--broom"]).arg(folder).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // No signal for the demo's terminal reaches it.
-        Ok(Self(command.process_group(0).spawn().context("starting who clears up")?))
+        // Use a separate process group, so that signals from the demo's terminal do not reach it.
+        Ok(Self(command.process_group(0).spawn().context("cannot start the cleanup process")?))
     }
 
-    /// The folder stays.
+    /// Tells the cleanup process to keep the directory.
     pub(super) fn leave(mut self) -> anyhow::Result<()> {
-        let pipe = self.0.stdin.as_mut().expect("it was given one");
-        pipe.write_all(STAYS).context("telling who clears up that the folder stays")
+        let pipe = self.0.stdin.as_mut().expect("the cleanup process has a piped stdin");
+        pipe.write_all(STAYS).context("cannot tell the cleanup process to keep the directory")
     }
 }
 
-/// What the waiting process does.
+/// Runs the cleanup process.
 pub(super) fn sweep(folder: &Path) -> Ended {
     let mut said = Vec::new();
-    // A pipe that breaks has ended as well.
+    // A read error also means that the demo has exited.
     let _ = std::io::stdin().read_to_end(&mut said);
     let deadline = Instant::now() + PATIENCE;
     while said != STAYS && folder.exists() && Instant::now() < deadline {

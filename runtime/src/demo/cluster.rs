@@ -1,4 +1,4 @@
-//! The processes of a demo: `quorate serve` children of this executable, each with its own ports and its own disk.
+//! The demo's node processes: `quorate serve` children of this executable, each with its own ports and data directory.
 
 use std::fs;
 use std::net::TcpListener;
@@ -16,28 +16,28 @@ use super::proxy::Links;
 use crate::cli::current_exe;
 use crate::cli::http;
 
-/// What a cluster is made of.
+/// The parameters of a demo cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) nodes: usize,
-    /// Nodes are in them in turn.
+    /// The number of regions. Nodes are assigned to them round-robin.
     pub(super) regions: usize,
     pub(super) rf: usize,
-    /// R and W of the keyspace without a prefix.
+    /// The read quorum of the default keyspace; `w` is its write quorum.
     pub(super) r: usize,
     pub(super) w: usize,
-    /// The library that lets the nodes' calendars jump.
+    /// The path of libfaketime, which is used to make the nodes' wall clocks jump.
     pub(super) clock: Option<PathBuf>,
 }
 
 impl Layout {
-    /// The region of a node.
+    /// Returns the name of a node's region.
     pub(super) fn region(&self, node: usize) -> String {
         format!("region{}", node % self.regions + 1)
     }
 }
 
-/// What a process does.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Up,
@@ -45,7 +45,7 @@ pub(super) enum State {
     Down,
 }
 
-/// One node: where it listens, where it lives, and its process if it has one.
+/// One node: its addresses, its directory and its process, if running.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) name: String,
@@ -53,7 +53,7 @@ pub(super) struct Node {
     pub(super) admin: String,
     pub(super) folder: PathBuf,
     pub(super) state: State,
-    /// Its files cannot grow.
+    /// Whether a file size limit is simulating a full disk.
     is_full: bool,
     child: Option<Child>,
     log: Option<NodeLog>,
@@ -77,12 +77,12 @@ struct Ports {
 }
 
 impl Cluster {
-    /// Takes ports, writes the configuration files and starts the relays; no node runs yet.
+    /// Allocates ports, writes the configuration files and starts the relays. Does not start any node.
     pub(super) async fn prepare(layout: &Layout, folder: &Path) -> anyhow::Result<Self> {
         let (ports, held) = free_ports(layout.nodes)?;
         let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();
-        let links = Links::start(&peers).await.context("the relays between the nodes")?;
-        // Until now nobody else could have them, the relays included.
+        let links = Links::start(&peers).await.context("cannot start the relays between the nodes")?;
+        // The ports were held until now so that nothing else, including the relays, could take them.
         drop(held);
         let mut nodes = Vec::new();
         for (me, mine) in ports.iter().enumerate() {
@@ -111,7 +111,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.client.clone()).collect()
     }
 
-    /// Lets every stopped node go on, starts every node that is down, and opens every link.
+    /// Resumes every paused node, starts every node that is down, and restores every link.
     pub(super) fn heal(&mut self) -> anyhow::Result<()> {
         self.links.heal();
         for node in &mut self.nodes {
@@ -124,7 +124,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a majority of the nodes runs and has room, each connected with each.
+    /// Returns whether some majority of the nodes is running, has disk space and is fully connected.
     pub(super) fn has_quorum(&self) -> bool {
         let (nodes, closed) = (self.nodes.len(), self.links.closed());
         let is_up = |node: usize| self.nodes[node].state == State::Up && !self.nodes[node].is_full;
@@ -135,18 +135,18 @@ impl Cluster {
         })
     }
 
-    /// How many nodes run and hear a node as it hears them, itself included.
+    /// Returns the number of running nodes with a two-way link to `node`, including itself.
     pub(super) fn reaches(&self, node: usize) -> usize {
         self.linked(node).into_iter().filter(|&other| self.nodes[other].state == State::Up).count()
     }
 
-    /// Whether the nodes of this one's region have links to each other, and to nobody else.
+    /// Returns whether the nodes in this node's region are connected to each other and to no other node.
     pub(super) fn is_region_cut_off(&self, node: usize) -> bool {
         let region = self.regions.iter().find(|region| region.contains(&node)).expect("every node is in a region");
         region.iter().all(|&inside| self.linked(inside) == *region)
     }
 
-    /// The nodes to which a node has a link that is open both ways, itself included.
+    /// Returns the nodes with a two-way link to `node`, including itself.
     fn linked(&self, node: usize) -> Vec<usize> {
         let closed = self.links.closed();
         let is_cut = |other: usize| {
@@ -155,7 +155,7 @@ impl Cluster {
         (0..self.nodes.len()).filter(|&other| !is_cut(other)).collect()
     }
 
-    /// Whether every node says so now.
+    /// Returns whether every node currently reports that it is ready.
     pub(super) async fn is_ready(&self) -> bool {
         for node in &self.nodes {
             if !is_ready(&node.admin).await {
@@ -165,7 +165,8 @@ impl Cluster {
         true
     }
 
-    /// Waits until every node says that it is ready. A process that ended by itself is an error, and so is its log.
+    /// Waits until every node is ready. If a process keeps exiting on its own, returns an error with the end of its
+    /// log.
     pub(super) async fn ready(&mut self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + patience;
         try_join_all(self.nodes.iter_mut().map(|node| node.ready(deadline))).await?;
@@ -174,18 +175,19 @@ impl Cluster {
 }
 
 impl Node {
-    /// Starts the process; on a disk that it has used before, it recovers.
+    /// Starts the process, which recovers any existing data.
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
-        assert!(self.child.is_none(), "one process per disk");
-        let executable = current_exe::path().context("the path of this executable")?;
+        assert!(self.child.is_none(), "a node has at most one process");
+        let executable = current_exe::path().context("cannot find the path of this executable")?;
         let (log, output) = NodeLog::start(&self.folder.join("log"))?;
         let mut command = Command::new(executable);
         command.args(["serve", "--config"]).arg(self.folder.join("quorate.toml"));
-        // Ctrl-C is for the demo, which judges first and ends its nodes then; and however it ends, they go with it.
+        // Keep Ctrl-C from reaching the node: the demo checks the history first and stops the nodes afterwards. However
+        // the demo exits, the nodes exit with it.
         command.process_group(0).args(["--ends-with", &std::process::id().to_string()]);
         if let Some(library) = &self.clock {
             command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", self.folder.join(CLOCK_FILE));
-            // Looked at each second; and the clock of leases stays what it is.
+            // Reread the offset every second, and leave the monotonic clock, which leases use, unchanged.
             command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
         let child = command
@@ -202,7 +204,7 @@ impl Node {
         Ok(())
     }
 
-    /// SIGKILL: what was not synced stays with the kernel, what was in memory is gone.
+    /// Kills the process with SIGKILL. Its memory is lost, but unsynced writes remain in the page cache.
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill().await.with_context(|| format!("killing {}", self.name))?;
@@ -211,18 +213,18 @@ impl Node {
         Ok(())
     }
 
-    /// SIGTERM, and the end: everything is on the disk and marked as such.
+    /// Sends SIGTERM and waits for a graceful shutdown, after which all data is durable and has a commit marker.
     pub(super) async fn end(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM)?;
         if let Some(mut child) = self.child.take() {
             let ended = tokio::time::timeout(ENDING_PATIENCE, child.wait()).await;
-            ended.with_context(|| format!("{} does not end", self.name))??;
+            ended.with_context(|| format!("{} did not exit in time", self.name))??;
         }
         self.state = State::Down;
         Ok(())
     }
 
-    /// Its exit status and last words, if the process has ended without having been told to.
+    /// Returns the exit status and the end of the log if the process has exited unexpectedly.
     pub(super) async fn ended(&mut self) -> anyhow::Result<Option<(ExitStatus, String)>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
@@ -231,51 +233,52 @@ impl Node {
         Ok(Some((status, self.last_words().await)))
     }
 
-    /// What happens to its output from now on.
+    /// Sets how the process's log output is consumed from now on.
     pub(super) fn read_log(&self, reading: Reading) {
         if let Some(log) = &self.log {
             log.set(reading);
         }
     }
 
-    /// No file of the process grows beyond so many bytes, or each as it likes.
+    /// Limits the size of the process's files to `bytes_max`, or removes the limit for `None`.
     #[cfg(target_os = "linux")]
     pub(super) fn limit_files(&mut self, bytes_max: Option<u64>) -> anyhow::Result<()> {
         use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
-        // Ours is where the children's came from.
+        // The child inherited its original limit from this process.
         let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
         let limit = Rlimit { current: bytes_max.or(current), maximum };
-        prlimit(Some(self.process()?), Resource::Fsize, limit).with_context(|| format!("limiting {}", self.name))?;
+        prlimit(Some(self.process()?), Resource::Fsize, limit)
+            .with_context(|| format!("setting the file size limit of {}", self.name))?;
         self.is_full = bytes_max.is_some();
         Ok(())
     }
 
     #[cfg(not(target_os = "linux"))]
     pub(super) fn limit_files(&mut self, _: Option<u64>) -> anyhow::Result<()> {
-        anyhow::bail!("only Linux changes the limits of a running process")
+        anyhow::bail!("changing the limits of a running process is supported only on Linux")
     }
 
-    /// Its calendar is so many seconds off.
+    /// Offsets the node's wall clock by `seconds`.
     pub(super) fn move_clock(&self, seconds: i32) -> anyhow::Result<()> {
         let file = self.folder.join(CLOCK_FILE);
         fs::write(&file, format!("{seconds:+}")).with_context(|| file.display().to_string())
     }
 
-    /// Bytes of memory that the process holds, where the system tells.
+    /// Returns the resident memory of the process in bytes, if the system reports it.
     pub(super) fn memory(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id()?)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
     }
 
-    /// SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     pub(super) fn stop(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)?;
         self.state = State::Stopped;
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub(super) fn proceed(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)?;
         self.state = State::Up;
@@ -291,8 +294,8 @@ impl Node {
         kill_process(self.process()?, signal).with_context(|| format!("signalling {}", self.name))
     }
 
-    /// Waits until the node says that it is ready. A process that has ended meanwhile is started again a few times:
-    /// one of its ports may have been taken for a moment by somebody's outgoing connection.
+    /// Waits until the node is ready. If the process exits, it is restarted a few times, because an outgoing connection
+    /// may have briefly taken one of its ports.
     pub(super) async fn ready(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let mut restarts = 0;
         loop {
@@ -300,28 +303,28 @@ impl Node {
                 return Ok(());
             }
             if let Some((status, last_words)) = self.ended().await? {
-                anyhow::ensure!(restarts < RESTARTS_MAX, "{} ended by itself ({status}):\n{last_words}", self.name);
+                anyhow::ensure!(restarts < RESTARTS_MAX, "{} exited unexpectedly ({status}):\n{last_words}", self.name);
                 restarts += 1;
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 self.start()?;
             }
             if Instant::now() >= deadline {
-                anyhow::bail!("{} is not ready in time:\n{}", self.name, self.log_tail());
+                anyhow::bail!("{} did not become ready in time:\n{}", self.name, self.log_tail());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Whether it runs, and says that it stays out since its disk has lost something.
+    /// Returns whether the node is running and reports that it is fenced because its disk has lost data.
     pub(super) async fn is_shut_out(&self) -> bool {
-        // Asked all the time: one that is slow to answer is asked again.
+        // This is polled continuously, so a short timeout is enough: a slow node is asked again.
         let patience = Duration::from_millis(50);
-        let says_so = |body: &[u8]| String::from_utf8_lossy(body).contains("stays out: its disk has lost");
+        let says_so = |body: &[u8]| String::from_utf8_lossy(body).contains("is fenced: its disk has lost");
         self.state == State::Up
             && http::get(&self.admin, "/readyz", None, patience).await.is_ok_and(|answer| says_so(&answer.body))
     }
 
-    /// The end of the log of a process that has ended.
+    /// Returns the end of the log of a process that has exited.
     async fn last_words(&mut self) -> String {
         if let Some(log) = &mut self.log {
             log.finish().await;
@@ -329,7 +332,7 @@ impl Node {
         self.log_tail()
     }
 
-    /// The end of its log so far.
+    /// Returns the last lines of the log.
     fn log_tail(&self) -> String {
         let text = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
         let lines: Vec<_> = text.lines().collect();
@@ -338,28 +341,33 @@ impl Node {
 }
 
 const RESTARTS_MAX: u32 = 3;
-/// A node answers what it has taken and writes what it holds before it ends.
+/// Time limit for a graceful shutdown, in which a node answers pending requests and flushes its data.
 const ENDING_PATIENCE: Duration = Duration::from_secs(20);
-/// How far a node's calendar is off, in the words of libfaketime.
+/// The file that holds a node's wall-clock offset, in libfaketime's format.
 const CLOCK_FILE: &str = "clock";
 
-/// Asks `/readyz` once.
+/// Queries `/readyz` once.
 pub(super) async fn is_ready(admin: &str) -> bool {
     http::get(admin, "/readyz", None, Duration::from_secs(1)).await.is_ok_and(|answer| answer.code == 200)
 }
 
-/// Ports that nobody uses, found by binding them all at once, and what keeps them free until it is dropped.
+/// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are
+/// dropped.
 fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
-    let listeners: Vec<TcpListener> =
-        (0..3 * nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>().context("free ports")?;
+    let listeners: Vec<TcpListener> = (0..3 * nodes)
+        .map(|_| TcpListener::bind("127.0.0.1:0"))
+        .collect::<Result<_, _>>()
+        .context("cannot find free ports")?;
     let ports = listeners.iter().map(|listener| Ok(listener.local_addr()?.port()));
     let ports: Vec<u16> = ports.collect::<std::io::Result<_>>()?;
     let ports = ports.chunks(3).map(|ports| Ports { client: ports[0], peer: ports[1], admin: ports[2] });
     Ok((ports.collect(), listeners))
 }
 
-/// The configuration file of one node. It knows its peers by the relays that lead to them. So little is kept in memory that there
-/// are tables on its disk within minutes, with all that is done to them.
+/// Generates one node's configuration file.
+///
+/// The peer addresses are those of the relays. The memtable is small, so that tables are written within minutes and are
+/// exposed to disk faults.
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
     let Ports { client, peer, admin } = ports[me];
@@ -387,7 +395,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
             client = ports.client,
             admin = ports.admin,
         )
-        .expect("a string takes all");
+        .expect("writing to a String cannot fail");
     }
     text
 }

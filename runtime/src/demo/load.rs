@@ -1,9 +1,9 @@
-//! The clients of a demo: they read and write through any node, and record what they saw.
+//! The demo's main workload: clients read and write through any node and record the results.
 //!
-//! An answer that does not come, or that says "indeterminate", leaves a write open. Where the version is known the write
-//! is tried again elsewhere under that version, and is still one operation; so it is in a chain, which knows it by the name that its
-//! client gave it. Where it stays open it is recorded as
-//! unknown, and the client goes on under a new name.
+//! A missing reply or an "indeterminate" error leaves the outcome of a write open. If its version is known, the write
+//! is retried on another node with that version and still counts as one operation. The same holds for a chain write,
+//! which is identified by its request ID. A write that stays open is recorded as unknown, and its client continues
+//! under a new name.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +20,18 @@ use super::chaos::AtWork;
 use crate::cli::history_writer::{Ending, Names, Operation, Recorder};
 use quorate_server::client::{Answer, Answered, Asked, Connection, Verb, ask, word};
 
-/// What the keys of each kind begin with: those of registers, of chains, and all others.
+/// The key prefixes for registers, chains and the default keyspace.
 const PREFIXES: [&str; 3] = ["lin:", "cas:", ""];
-/// Keys of each kind. Few, so that clients meet.
+/// Number of keys per prefix. It is small, so that clients contend.
 const KEYS: u32 = 12;
-/// How long a client waits for an answer; coordinators give up after two seconds.
+/// Client timeout for a reply. Coordinators time out after two seconds.
 const PATIENCE: Duration = Duration::from_millis(2_500);
 const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
-/// How often a write is tried, in all.
+/// Maximum number of attempts per write, including the first.
 const ATTEMPTS: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the clients have done so far.
+/// Cumulative statistics of the clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Done {
     pub(super) operations: u64,
@@ -39,26 +39,26 @@ pub(super) struct Done {
     pub(super) failed: u64,
     pub(super) unknown: u64,
     pub(super) retried: u64,
-    /// The longest time without any acknowledged write while there was load, and a quorum to take it.
+    /// The longest time without an acknowledged write, counting only periods with load and an available quorum.
     pub(super) longest_gap: Duration,
-    /// What was at work during it.
+    /// The faults that were active during that gap.
     pub(super) longest_gap_faults: AtWork,
 }
 
-/// The clients and what they share.
+/// The clients and their shared state.
 pub(super) struct Load {
     pub(super) recorder: RefCell<Recorder>,
     addresses: Vec<String>,
-    /// Operations per second over all clients; 0 pauses them.
+    /// Total operations per second; 0 pauses the clients.
     rate: Cell<u64>,
     stopped: Cell<bool>,
     done: Cell<Done>,
-    /// When a write was acknowledged last; `None` while there can be none.
+    /// The time of the last acknowledged write; `None` while writes cannot succeed.
     last_write: Cell<Option<Instant>>,
-    /// What was at work since.
+    /// The faults that have been active since that write.
     faults: Cell<AtWork>,
     running: RefCell<Vec<JoinHandle<()>>>,
-    /// Keys that somebody used by hand.
+    /// The keys used at the prompt.
     named: RefCell<BTreeSet<String>>,
     pub(super) witness: Witness,
 }
@@ -79,8 +79,10 @@ impl Load {
         })
     }
 
-    /// Starts so many clients. One for each node stays there. If it is to be measured what single faults cost, all of them stay where
-    /// they are, and with one kind of keys: who waits for a chain holds up nothing else.
+    /// Starts `clients` clients, with one pinned to each node.
+    ///
+    /// When the impact of single faults is measured, every client is pinned to one node and one kind of key, so that a
+    /// client waiting for a chain does not delay other kinds of operations.
     pub(super) fn start(self: &Rc<Self>, clients: u32, is_measured: bool, seed: u64) {
         for number in 0..clients {
             let mut client = Client::new(Rc::clone(self), number, clients, seed);
@@ -96,8 +98,8 @@ impl Load {
         self.expect_writes(false, AtWork::default());
     }
 
-    /// Whether a majority of nodes runs, has room and is connected, so that writes can be acknowledged; and what faults
-    /// are at work.
+    /// Records whether writes can currently be acknowledged (a majority of nodes is running, has disk space and is
+    /// connected), and which faults are active.
     pub(super) fn expect_writes(&self, is_possible: bool, faults: AtWork) {
         if !is_possible || self.last_write.get().is_none() {
             self.last_write.set(is_possible.then(Instant::now));
@@ -110,7 +112,7 @@ impl Load {
         self.done.get()
     }
 
-    /// Lets every client finish what it is at.
+    /// Stops the clients after their current operations.
     pub(super) async fn stop(&self) {
         self.stopped.set(true);
         let running = self.running.take();
@@ -138,19 +140,19 @@ impl Load {
         });
     }
 
-    /// All keys that clients have used.
+    /// Returns all keys that clients have used.
     pub(super) fn keys(&self) -> BTreeSet<String> {
         let own = (0..KEYS).flat_map(|number| PREFIXES.map(|prefix| format!("{prefix}k{number}")));
         own.chain(self.named.borrow().iter().cloned()).collect()
     }
 }
 
-/// One operation as its client means it.
+/// One logical operation, which may take several attempts.
 struct Wish<'a> {
     verb: Verb,
     key: &'a str,
     value: String,
-    /// What a compare-and-set wants to find.
+    /// The value that a compare-and-set expects.
     expected: Option<Vec<u8>>,
     level: Option<&'a str>,
 }
@@ -159,27 +161,27 @@ struct Wish<'a> {
 pub(super) struct Client {
     load: Rc<Load>,
     names: Names,
-    /// What its values begin with.
+    /// The prefix of the values that this client writes.
     mark: String,
-    /// How long after an operation the next one is due, in operations of all clients.
+    /// The number of clients that share the rate. This client sends one of every `client_count` operations.
     share: u32,
     rng: ChaCha8Rng,
     connections: Vec<Option<Connection>>,
     written: u64,
-    /// What it last saw of keys that it compares and sets.
+    /// The last value seen for each chain key, used as the expected value of a compare-and-set.
     held: BTreeMap<String, Option<Vec<u8>>>,
-    /// The name that a node gave it, and how many writes it has named.
+    /// The client ID that a node assigned for request IDs. `sequence` is the last sequence number used.
     name: Option<String>,
     sequence: u64,
-    /// The only node it talks to; others choose anew for each operation. Were all free to choose, all would soon wait for a node that
-    /// is stopped, and nobody would see that the others go on.
+    /// The node that this client is pinned to; unpinned clients pick a node for each operation. Without pinned clients,
+    /// all would soon be waiting for a paused node, and none would observe that the others are still available.
     bound_to: Option<usize>,
-    /// And the only kind of keys, by their prefix.
+    /// The kind of key that this client is restricted to, as an index into `PREFIXES`.
     keeps_to: Option<usize>,
 }
 
 impl Client {
-    /// One of so many clients that run by themselves.
+    /// Creates one of `clients` clients that generate random operations.
     fn new(load: Rc<Load>, number: u32, clients: u32, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::from(number) + 1);
@@ -188,7 +190,7 @@ impl Client {
         Client { names, mark, share: clients, rng, ..Client::idle(load) }
     }
 
-    /// A client that does what it is told, one operation after the other.
+    /// Creates a client that is driven by its caller, one operation at a time.
     pub(super) fn named(load: Rc<Load>, name: &str) -> Self {
         Client { names: Names::new(name.to_string()), mark: name.to_string(), ..Client::idle(load) }
     }
@@ -218,7 +220,7 @@ impl Client {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 continue;
             }
-            // A client that was held up does not catch up: this load is for finding faults, not for measuring.
+            // A delayed client does not catch up: this load is for finding bugs, not for benchmarking.
             due = Instant::now().max(due + Duration::from_secs_f64(f64::from(self.share) / rate as f64));
             self.random_operation().await;
         }
@@ -240,7 +242,7 @@ impl Client {
         self.operation(verb, &key, via, None).await;
     }
 
-    /// Reads a key, or writes what somebody wants there. The verdict will tell of it too.
+    /// Reads a key, or writes `value` to it, on behalf of the prompt. The operation is part of the checked history.
     pub(super) async fn by_hand(&mut self, key: &str, value: Option<&str>, via: usize) -> Option<Answered> {
         self.load.named.borrow_mut().insert(key.to_owned());
         let verb = if value.is_some() { Verb::Put } else { Verb::Get };
@@ -248,8 +250,8 @@ impl Client {
         self.carry_out(&Wish { verb, key, value, expected: None, level: None }, via).await
     }
 
-    /// Carries out one operation, with its retries, and records it. `None` when it has no answer. What it writes nobody
-    /// else does.
+    /// Executes one operation with retries, and records it. Written values are unique. Returns `None` if there was no
+    /// definite reply.
     pub(super) async fn operation(
         &mut self,
         verb: Verb,
@@ -290,7 +292,7 @@ impl Client {
                 via = self.rng.random_range(0..self.connections.len());
             }
             let Some(connection) = self.connection(via).await else {
-                // Nothing was sent this time.
+                // This attempt sent nothing.
                 if open {
                     continue;
                 } else {
@@ -310,7 +312,7 @@ impl Client {
                     open = true;
                     presented = version.or(presented).filter(|_| id.is_none());
                 }
-                // What a refusal says of a retry, it does not say of the attempt before.
+                // The rejection of a retry says nothing about the outcome of the earlier attempt.
                 Ok(Answered { answer: Answer::Failed(_), .. }) if open => {}
                 Ok(answered) => {
                     let is_done = !matches!(answered.answer, Answer::Failed(_) | Answer::Unmet);
@@ -318,7 +320,8 @@ impl Client {
                     return Some(answered);
                 }
             }
-            // A read that nobody answered saw nothing; a write without a name cannot be the same write again.
+            // An unanswered read observed nothing. A write without a version or request ID cannot be retried as the
+            // same write.
             if *verb == Verb::Get || presented.is_none() && id.is_none() {
                 break;
             }
@@ -332,7 +335,7 @@ impl Client {
         None
     }
 
-    /// The name under which chains know this client's writes again.
+    /// Returns the client ID for the request IDs of chain writes, registering one on first use.
     async fn name(&mut self, via: usize) -> Option<String> {
         if self.name.is_none() {
             let Ok(told) = self.connection(via).await?.call(&[b"Q.REGISTER"], PATIENCE).await else {
@@ -365,7 +368,8 @@ impl Client {
             self.load.acknowledged();
         }
         if *verb == Verb::Cas && matches!(answered.answer, Answer::Failed(_)) {
-            // A failed one means that the key held something else, and here nobody has looked.
+            // In the history, a failed compare-and-set means that the key held another value. This one was rejected
+            // without a comparison, so it is not recorded.
             return;
         }
         let value = match (verb, &answered.answer) {

@@ -1,7 +1,7 @@
-//! Clients that ask for no more than their own region: LOCAL_QUORUM.
+//! Workload for region isolation, using the `local_quorum` consistency level.
 //!
-//! One stands at each node, and writes and reads a key of its own in turn. Whatever becomes of the other regions, it has to be
-//! served; [`super::behind`] counts whether it is.
+//! One client per node alternately writes and reads its own keys. These requests must be served whatever happens to the
+//! other regions, and an `AvailabilityTracker` counts whether they are.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,10 +15,10 @@ use quorate_server::client::{Asked, Connection, Verb, ask};
 
 const PAUSE: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// Each goes through so many keys, and so through several partitions.
+/// Number of keys per client, so that its requests cover several partitions.
 const KEYS: u64 = 16;
 
-/// See the module's page.
+/// The `local_quorum` clients and their availability counts.
 pub(super) struct Locals {
     pub(super) behind: Behind,
     stopped: Cell<bool>,
@@ -26,7 +26,7 @@ pub(super) struct Locals {
 }
 
 impl Locals {
-    /// Sends a client to each of these nodes.
+    /// Starts one client for each node address.
     pub(super) fn open(addresses: Vec<String>) -> Rc<Self> {
         let (stopped, running) = Default::default();
         let locals = Rc::new(Locals { behind: Behind::new(Promise::Local), stopped, running });
@@ -36,7 +36,7 @@ impl Locals {
         locals
     }
 
-    /// Lets every client finish what it is at; returns how they were served behind cuts.
+    /// Stops the clients after their current operations, and returns their availability during partitions.
     pub(super) async fn close(&self) -> Served {
         self.stopped.set(true);
         for ended in join_all(self.running.take()).await {

@@ -1,6 +1,6 @@
-//! What a node says, on its way to a file: through a pipe whose reader can stop reading, or go away.
+//! Copies a node's log output to a file, through a pipe whose reader can be paused or closed to inject faults.
 //!
-//! A node must not care. What it says meanwhile is lost, or waits in the pipe.
+//! The node must be unaffected by either fault. Its output in the meantime is dropped or waits in the pipe.
 
 use std::fs::File;
 use std::io::{PipeWriter, Write};
@@ -13,13 +13,13 @@ use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 
-/// What the reader does.
+/// The state of the pipe's reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reading {
     On,
-    /// Nothing is read; the pipe fills up.
+    /// The reader is paused, so the pipe fills up.
     Stopped,
-    /// The pipe is closed: whoever writes to it gets an error, for the rest of the process's life.
+    /// The pipe is closed, so every write fails until the process exits.
     Gone,
 }
 
@@ -30,16 +30,16 @@ pub(super) struct NodeLog {
     copying: JoinHandle<()>,
 }
 
-/// How long the last lines of a process that has ended may take to its file.
+/// Time limit for copying the last lines of a process that has exited.
 const LAST_LINES_PATIENCE: Duration = Duration::from_secs(1);
 
 impl NodeLog {
-    /// A pipe that is read into `file`, behind what stands there. Returns the end that the process writes to.
+    /// Creates a pipe whose contents are appended to `file`. Returns the write end for the process.
     pub(super) fn start(file: &Path) -> anyhow::Result<(Self, PipeWriter)> {
         let name = || file.display().to_string();
         let file = File::options().create(true).append(true).open(file).with_context(name)?;
-        let (reader, writer) = std::io::pipe().context("a pipe for its log")?;
-        let reader = pipe::Receiver::from_owned_fd(reader.into()).context("a pipe for its log")?;
+        let (reader, writer) = std::io::pipe().context("cannot create a pipe for the node's log")?;
+        let reader = pipe::Receiver::from_owned_fd(reader.into()).context("cannot create a pipe for the node's log")?;
         let (reading, state) = watch::channel(Reading::On);
         let copying = spawn_local(copy(reader, file, state));
         Ok((Self { reading, copying }, writer))
@@ -49,10 +49,10 @@ impl NodeLog {
         self.reading.send_replace(reading);
     }
 
-    /// Waits until everything that the process said before it ended is in the file.
+    /// Waits until all output of the exited process has been written to the file.
     pub(super) async fn finish(&mut self) {
         self.set(Reading::On);
-        // A reader that went away has finished; one that takes longer costs lines of a report, no more.
+        // A closed reader has already finished. A timeout only costs some lines in a report.
         let _ = tokio::time::timeout(LAST_LINES_PATIENCE, &mut self.copying).await;
     }
 }
@@ -60,7 +60,7 @@ impl NodeLog {
 async fn copy(mut from: pipe::Receiver, mut to: File, mut reading: watch::Receiver<Reading>) {
     let mut buffer = vec![0; 16 << 10];
     loop {
-        // An error here means that nobody is interested any more.
+        // An error means that the `NodeLog` was dropped.
         let Ok(state) = reading.wait_for(|reading| *reading != Reading::Stopped).await.map(|state| *state) else {
             return;
         };

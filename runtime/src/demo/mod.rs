@@ -1,8 +1,9 @@
-//! `quorate demo`: a whole cluster on this machine, to play with and to break.
+//! `quorate demo`: runs a local cluster for experiments and fault injection.
 //!
-//! N real processes with real disks, `quorate serve` children of this executable. Their links run through relays of the
-//! demo ([`relay`]), so that they can be cut. Every client operation is recorded; the history is judged at the end, by
-//! the same checker that judges simulated runs. With `--chaos` a seed decides who is killed, stopped and cut off when.
+//! The nodes are real processes with real disks: `quorate serve` children of this executable. Their connections pass
+//! through relays ([`relay`]), so that the network can be partitioned. Every client operation is recorded, and at the
+//! end the history is checked by the same checker that checks simulated runs. With `--chaos`, a seed determines when
+//! each node is killed, paused or partitioned.
 
 mod availability;
 mod carts;
@@ -45,60 +46,61 @@ use quorate_server::client::{Answer, Verb};
 use repl::converse;
 use verify::{Judgement, Plain};
 
-/// Run a whole cluster on this machine, break it, and judge what its clients saw
+/// Run a local cluster, inject faults, and check the history of its clients
 ///
-/// Ctrl-C ends it with the verdict so far; a second one ends it at once. Processes and temporary files go with it, unless
-/// something was found.
+/// Ctrl-C stops the demo and checks the history so far; a second Ctrl-C exits immediately. The processes are stopped on
+/// exit, and the temporary files are removed unless a problem was found.
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
-    /// How many nodes
+    /// Number of nodes
     #[arg(short = 'n', long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     nodes: u8,
-    /// Put the nodes into so many regions in turn; levels such as local_quorum count by them
+    /// Number of regions, assigned to the nodes round-robin; used by levels such as local_quorum
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     regions: u8,
-    /// Copies of each key; 3 in each region or as many as there are nodes by default
+    /// Replication factor; defaults to 3 per region, and is at most the number of nodes
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     rf: Option<u8>,
-    /// Kill, stop, cut off and harm nodes under load
+    /// Inject faults under load: kill, pause and partition nodes, and damage their disks
     #[arg(long)]
     chaos: bool,
-    /// How long chaos lasts
+    /// Duration of the fault injection
     #[arg(long, default_value = "30s", value_parser = units::duration, value_name = "TIME")]
     time: Duration,
-    /// Chaos lasts until so many kills instead; or until so many faults of each kind, where they come one at a time
+    /// Stop after this number of kills instead of after --time; if faults come one at a time, after this number of each
+    /// kind
     #[arg(long, requires = "chaos", value_name = "N")]
     kills: Option<u32>,
-    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (one of several is cut off); or all of these
-    /// that can be had here. Or leader, leader-pause, leader-cut, which strike whoever leads the configuration log:
-    /// these, and kill, pause and cut beside them, come one at a time, and what each costs is measured
+    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (isolates one of several regions); or all, for
+    /// those available on this machine. The kinds leader, leader-pause and leader-cut target the Raft leader; these,
+    /// and any kill, pause or cut listed with them, come one at a time, and the impact of each is measured
     #[arg(long, default_value = "all", value_name = "LIST")]
     faults: Kinds,
-    /// What chaos and load are drawn from; printed, random by default
+    /// Seed for the faults and the load; random by default, and printed
     #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
-    /// Operations per second of the clients during chaos
+    /// Client operations per second during fault injection
     #[arg(long, default_value = "500", value_parser = units::count, value_name = "N")]
     rate: u64,
-    /// How many clients
+    /// Number of clients
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "N")]
     clients: u32,
-    /// Stop at no prompt: end with the verdict
+    /// Do not show the interactive prompt; finish with the verdict
     #[arg(long)]
     yes: bool,
-    /// A prepared case instead
+    /// Run a predefined scenario instead
     #[arg(long, value_enum, conflicts_with_all = ["chaos", "kills"], value_name = "NAME")]
     scenario: Option<Scenario>,
-    /// Where configuration, disks, logs and the history lie; a temporary folder by default
+    /// Directory for the configuration, data, logs and history; a temporary directory by default
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Keep that folder
+    /// Keep the directory on exit
     #[arg(long)]
     keep: bool,
-    /// Write what every client saw to FILE, for `quorate check`; into the folder by default
+    /// Write the history to FILE, for `quorate check`; by default it goes into the demo's directory
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Remove DIR once whoever started this process is gone
+    /// Remove DIR when the parent process exits
     #[arg(long, hide = true, value_name = "DIR")]
     broom: Option<PathBuf>,
     #[command(flatten)]
@@ -107,20 +109,20 @@ pub(crate) struct Demo {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
-    /// R=1 and W=1, judged as if it were linearizable: a violation every time
+    /// R=1 and W=1, checked for linearizability; always produces a violation
     UnsafeQuorum,
 }
 
-/// Nodes must be ready within this long.
+/// Time limit for the nodes to become ready.
 const READY_PATIENCE: Duration = Duration::from_secs(30);
-/// The client that reads every key when everything is over.
+/// The name of the client that reads every key at the end.
 const LAST_READER: &str = "last";
 
-/// What a demo came to.
+/// The result of a demo.
 struct Outcome {
     judgement: Judgement,
     headline: String,
-    /// What single faults have cost, where that was measured.
+    /// The measured impact of individual faults, if any.
     table: String,
     object: serde_json::Value,
 }
@@ -136,11 +138,14 @@ impl Demo {
             .clone()
             .unwrap_or_else(|| std::env::temp_dir().join(format!("quorate-demo-{}-{seed:x}", std::process::id())));
         if folder.join("n1").exists() {
-            return Err(Failure::usage(format!("{} holds an earlier demo", folder.display())));
+            return Err(Failure::usage(format!(
+                "{} contains data from an earlier demo; remove it or choose another --dir",
+                folder.display()
+            )));
         }
         self.check_outputs(&folder)?;
         std::fs::create_dir_all(&folder).or_exit(Exit::Io)?;
-        // The children are found by absolute paths, wherever they are started.
+        // Use an absolute path, so that the child processes do not depend on their working directory.
         let folder = folder.canonicalize().or_exit(Exit::Io)?;
         let is_passing = self.dir.is_none() && !self.keep;
         let broom = is_passing.then(|| Broom::start(&folder)).transpose().or_exit(Exit::Io)?;
@@ -151,7 +156,7 @@ impl Demo {
             let second = async {
                 let exit = interrupted().await;
                 stopped.send_replace(Some(exit));
-                console.note("\nending with the verdict; once more ends it at once");
+                console.note("\nstopping and checking the history; press Ctrl-C again to exit immediately");
                 interrupted().await
             };
             tokio::select! {
@@ -163,7 +168,7 @@ impl Demo {
         let is_expected = self.scenario.is_some() && matches!(ended, Ok((_, Exit::Violation)));
         if self.keep || (failed && !is_expected) {
             broom.map_or(Ok(()), Broom::leave).or_exit(Exit::Io)?;
-            console.note(format!("kept: {}", folder.display()));
+            console.note(format!("files kept in {}", folder.display()));
         } else if self.dir.is_none() {
             std::fs::remove_dir_all(&folder).or_exit(Exit::Io)?;
         }
@@ -178,13 +183,13 @@ impl Demo {
         self.record.clone().unwrap_or_else(|| folder.join("history.jsonl"))
     }
 
-    /// Refuses outputs that would overwrite each other, or the configuration, log or data of a node.
+    /// Rejects outputs that would overwrite each other, or a node's configuration, log or data.
     fn check_outputs(&self, folder: &Path) -> Result<(), Failure> {
         for node_folder in (1..=self.nodes).map(|node| resolve(&folder.join(format!("n{node}")))) {
             let mut outputs = self.record.iter().chain(&self.file.output);
             if let Some(output) = outputs.find(|output| resolve(output).starts_with(&node_folder)) {
                 return Err(Failure::usage(format!(
-                    "the output {} is inside the node folder {}; nothing was written; choose another path",
+                    "the output {} is inside the node directory {}; nothing was written; choose another path",
                     output.display(),
                     node_folder.display()
                 )));
@@ -235,7 +240,7 @@ impl Demo {
         load.start(self.clients, kinds.take_turns(), seed);
         let carts = self.chaos.then(|| Carts::open(cluster.addresses(), layout.w, seed));
         if self.chaos {
-            // With fewer copies some region has none of a key.
+            // With fewer replicas than regions, some region has no replica of a key.
             let locals = (regions > 1 && rf >= regions).then(|| Locals::open(cluster.addresses()));
             let behind = carts.iter().map(|carts| &carts.behind).chain(locals.iter().map(|locals| &locals.behind));
             let behind: Vec<&Behind> = behind.collect();
@@ -262,12 +267,13 @@ impl Demo {
         }
         let exit = stop.exit().unwrap_or(Exit::Ok);
         if load.done().operations == 0 {
-            console.note("no verdict: neither the prompt nor `load` has asked the store for anything");
+            console.note("no verdict: no operation was sent from the prompt or by `load`");
             return Ok((None, exit));
         }
         cluster.heal().or_exit(Exit::Bug)?;
         cluster.ready(READY_PATIENCE).await.or_exit(Exit::Bug)?;
-        // A node may refuse what a flipped bit took from it: the others hold it, and are a quorum.
+        // A node may reject reads of data that a flipped bit has corrupted. The other replicas have that data and form
+        // a quorum.
         let is_harmed = facts.chaos.as_ref().is_some_and(|chaos| chaos.count(Kind::Flip) > 0);
         let level = if is_harmed { "quorum" } else { "all" };
         read_everything(&load, nodes, level).await;
@@ -278,12 +284,12 @@ impl Demo {
         Ok((Some(outcome), if judged == Exit::Ok { exit } else { judged }))
     }
 
-    /// The cluster and the faults that the flags ask for.
+    /// Derives the cluster layout and the fault kinds from the flags.
     fn plan(&self, console: &Console) -> Result<(Layout, Kinds), Failure> {
         let nodes = usize::from(self.nodes);
         let regions = usize::from(self.regions);
         if !(1..=nodes).contains(&regions) {
-            return Err(Failure::usage(format!("{nodes} nodes make up 1 to {nodes} regions, not {regions}")));
+            return Err(Failure::usage(format!("{nodes} nodes can form 1 to {nodes} regions, not {regions}")));
         }
         let rf = self.rf.map_or(3 * regions, usize::from).min(nodes);
         let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
@@ -291,15 +297,15 @@ impl Demo {
         let mut kinds = self.faults.clone();
         let missing = if self.chaos { kinds.drop_missing() } else { Vec::new() };
         for (kind, why) in missing {
-            console.note(format!("left out: {} ({why})", kind.counted()));
+            console.note(format!("skipping {} ({why})", kind.counted()));
         }
         if kinds.take_turns() && (!self.chaos || nodes < 3) {
             return Err(Failure::usage(
-                "who leads is struck with --chaos, where others are left to choose: -n 3 or more",
+                "leader faults need --chaos and enough nodes to elect another leader: -n 3 or more",
             ));
         }
         if regions == 1 && kinds.iter().eq([Kind::Region]) {
-            return Err(Failure::usage("a region is cut off from others: --regions 2 or more"));
+            return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
         }
         let clock = clock_library().filter(|_| self.chaos && kinds.has(Kind::Clock));
         Ok((Layout { nodes, regions, rf, r, w, clock }, kinds))
@@ -350,7 +356,7 @@ fn rand_seed() -> u64 {
     RandomState::new().hash_one(std::process::id()) >> 32
 }
 
-/// Whether somebody wants the verdict now, and how the process ends then.
+/// Signals that the user has asked to stop, with the resulting exit code.
 struct Stop(watch::Receiver<Option<Exit>>);
 
 impl Stop {
@@ -359,18 +365,18 @@ impl Stop {
     }
 
     async fn wait(&mut self) -> Exit {
-        let exit = self.0.wait_for(Option::is_some).await.expect("whoever listens for signals outlives the play");
-        exit.expect("it was waited for")
+        let exit = self.0.wait_for(Option::is_some).await.expect("the signal handler outlives the demo");
+        exit.expect("the wait ends only when an exit code is set")
     }
 }
 
-/// The lines to copy.
+/// Prints the cluster's addresses and example commands to copy.
 fn introduce(console: &Console, cluster: &Cluster, layout: &Layout) {
     if console.quiet || console.format != Format::Text {
         return;
     }
     print_line(format_args!(
-        "{} nodes, {} copies of each key; keys that begin with lin: or cas: are linearizable",
+        "{} nodes, {} replicas of each key; keys that start with lin: or cas: are linearizable",
         layout.nodes, layout.rf
     ));
     for (at, node) in cluster.nodes.iter().enumerate() {
@@ -389,16 +395,16 @@ fn introduce(console: &Console, cluster: &Cluster, layout: &Layout) {
             let inside = (0..layout.nodes).filter(|&node| (node % layout.regions == 0) == is_first);
             inside.map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(",")
         };
-        print_line(format_args!("cut off {}: partition {} / {}", layout.region(0), side(true), side(false)));
+        print_line(format_args!("to isolate {}: partition {} / {}", layout.region(0), side(true), side(false)));
     }
 }
 
-/// Two sides of a cut, each content with itself.
+/// Runs the `unsafe-quorum` scenario: both sides of a network partition accept writes and serve stale reads.
 async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) -> Result<(), Failure> {
-    let missing = |what: &str| Failure { exit: Exit::Bug, error: anyhow::anyhow!("{what} was not answered") };
+    let missing = |what: &str| Failure { exit: Exit::Bug, error: anyhow::anyhow!("{what} got no reply") };
     let nodes = cluster.nodes.len();
     if nodes < 2 {
-        return Err(Failure::usage("a link can be cut between two nodes only: -n 2 or more"));
+        return Err(Failure::usage("a network partition needs at least two nodes: -n 2 or more"));
     }
     let mut one = Client::named(Rc::clone(load), "one");
     let mut other = Client::named(Rc::clone(load), "other");
@@ -407,16 +413,22 @@ async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) ->
         one.operation(Verb::Put, key, 0, Some("all")).await.ok_or_else(|| missing("the first write"))?;
     }
     cluster.links.cut(&[0], &others, Flow::Stalled);
-    console.note("cut: n1 from all others");
-    other.operation(Verb::Put, "cart", 1, None).await.ok_or_else(|| missing("a write beyond the cut"))?;
-    one.operation(Verb::Get, "cart", 0, None).await.ok_or_else(|| missing("a read on this side"))?;
-    one.operation(Verb::Put, "stock", 0, None).await.ok_or_else(|| missing("a write on this side"))?;
-    other.operation(Verb::Get, "stock", 1, None).await.ok_or_else(|| missing("a read beyond the cut"))?;
+    console.note("partitioned n1 from all other nodes");
+    other
+        .operation(Verb::Put, "cart", 1, None)
+        .await
+        .ok_or_else(|| missing("a write on the other side of the partition"))?;
+    one.operation(Verb::Get, "cart", 0, None).await.ok_or_else(|| missing("a read on n1"))?;
+    one.operation(Verb::Put, "stock", 0, None).await.ok_or_else(|| missing("a write on n1"))?;
+    other
+        .operation(Verb::Get, "stock", 1, None)
+        .await
+        .ok_or_else(|| missing("a read on the other side of the partition"))?;
     cluster.links.heal();
     Ok(())
 }
 
-/// Reads every key, after everything: at that level where it can be chosen.
+/// Performs the final read of every key, at `level` for keys whose level can be chosen.
 async fn read_everything(load: &Rc<Load>, nodes: usize, level: &str) {
     let mut reader = Client::named(Rc::clone(load), LAST_READER);
     let deadline = Instant::now() + READY_PATIENCE;
@@ -434,13 +446,13 @@ async fn read_everything(load: &Rc<Load>, nodes: usize, level: &str) {
     }
 }
 
-/// What the verdict line tells beside the verdict.
+/// The run statistics that accompany the verdict.
 struct Facts {
     seed: u64,
     started: Instant,
     chaos: Option<chaos::Done>,
     carts: Option<Counted>,
-    /// Requests at a local level in regions that were cut off.
+    /// The requests at a local consistency level in isolated regions.
     locals: Option<Served>,
 }
 
@@ -471,18 +483,18 @@ impl Facts {
         }
         let linear = match judgement.verdict {
             Verdict::Ok => "linearizable",
-            Verdict::Violation | Verdict::Unknown => "judged as linearizable",
+            Verdict::Violation | Verdict::Unknown => "checked for linearizability",
         };
         headline += &format!("; {} keys {linear}", judgement.linearizable_keys);
         if judgement.lww_keys > 0 {
             let (keys, writes) = (judgement.lww_keys, grouped(judgement.ledger as u64));
-            headline += &format!(", {keys} lww keys: {writes} acknowledged writes looked for");
+            headline += &format!(", {keys} lww keys: {writes} acknowledged writes verified");
         }
         if let Some(carts) = &self.carts {
-            headline += &format!(", {} things in carts of siblings", grouped(carts.things as u64));
-            headline.extend(carts.behind.words("requests behind cuts").map(|words| format!(" ({words})")));
+            headline += &format!(", {} items in sibling carts", grouped(carts.things as u64));
+            headline.extend(carts.behind.words("requests during partitions").map(|words| format!(" ({words})")));
         }
-        let locals = self.locals.and_then(|locals| locals.words("local_quorum requests in cut-off regions"));
+        let locals = self.locals.and_then(|locals| locals.words("local_quorum requests in isolated regions"));
         headline.extend(locals.map(|words| format!(", {words}")));
         if judgement.lww_keys > 0 {
             headline += &format!(", {} findings", judgement.findings.len());

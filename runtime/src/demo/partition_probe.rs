@@ -1,9 +1,10 @@
-//! Who is served behind a cut.
+//! Measures availability during network partitions.
 //!
-//! In keys of siblings others stand in for homes that are away, so each node that reaches W nodes, itself included, has to
-//! serve them, whatever the rest does. And a region that is cut off has to serve whoever asks for a local level. What is counted
-//! here are requests that began later than a second after a cut, while nothing else was wrong: before that a node may still wait
-//! for those whom it has just lost.
+//! Sibling keyspaces use sloppy quorums, so every node that reaches W nodes, including itself, must serve their keys
+//! regardless of the rest of the cluster. An isolated region must serve requests at a local consistency level.
+//!
+//! Only requests that start more than a second after the partition, while no other fault is active, are counted. Before
+//! that, a node may still be waiting for the peers that it has just lost.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -15,21 +16,21 @@ use super::cluster::Cluster;
 use super::proxy::Flow;
 use crate::cli::units::grouped;
 
-/// So long after a cut every node knows whom it has lost.
+/// Time after a partition by which every node has detected its unreachable peers.
 const NOTICED: Duration = Duration::from_secs(1);
-/// So long after any other fault a node may have its hands full.
+/// Time after any other fault during which a node may still be recovering.
 const CALM: Duration = Duration::from_secs(3);
 
-/// Which nodes have to serve behind a cut.
+/// The availability guarantee, which determines the nodes that must serve during a partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Promise {
-    /// Each that reaches as many nodes as make a write of siblings.
+    /// Every node that reaches at least `w` nodes, the write quorum for siblings.
     Sloppy { w: usize },
-    /// Those of a region that is cut off from all others.
+    /// The nodes of a region that is isolated from all others.
     Local,
 }
 
-/// See the module's page.
+/// Counts the requests that must be served during a partition, and those that were.
 #[derive(Debug)]
 pub(super) struct Behind {
     promise: Promise,
@@ -37,7 +38,7 @@ pub(super) struct Behind {
     counted: Cell<Served>,
 }
 
-/// Requests behind cuts.
+/// Counts of the requests made during partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Served {
     pub(super) asked: u64,
@@ -45,7 +46,7 @@ pub(super) struct Served {
 }
 
 impl Served {
-    /// For the verdict's line; nothing where nobody asked.
+    /// Formats the counts for the verdict line. Returns `None` if there were no requests.
     pub(super) fn words(self, what: &str) -> Option<String> {
         (self.asked > 0).then(|| format!("{} of {} {what} served", grouped(self.answered), grouped(self.asked)))
     }
@@ -57,16 +58,16 @@ impl Served {
 
 #[derive(Debug)]
 struct Sight {
-    /// The directions that are cut, and since when; none while everything is whole.
+    /// The blocked links, empty if there is no partition. `since` is the time of their last change.
     cut: Vec<(usize, usize, Flow)>,
     since: Instant,
-    /// When something else was wrong last.
+    /// The last time at which another kind of fault was active.
     harmed: Option<Instant>,
-    /// Whether each node has to serve.
+    /// For each node, whether it must serve requests.
     must_serve: Vec<bool>,
 }
 
-/// A request that has to be served.
+/// The start time of a request that must be served.
 pub(super) struct Begun(Instant);
 
 impl Behind {
@@ -75,7 +76,7 @@ impl Behind {
         Self { promise, sight: RefCell::new(sight), counted: Cell::default() }
     }
 
-    /// Looks at what is wrong now.
+    /// Updates the tracker with the current partition and faults.
     pub(super) fn look(&self, cluster: &Cluster, faults: AtWork) {
         let (now, cut) = (Instant::now(), cluster.links.closed());
         let mut sight = self.sight.borrow_mut();
@@ -91,7 +92,7 @@ impl Behind {
         }
     }
 
-    /// A node is asked for something; absent where it may refuse.
+    /// Starts tracking a request to node `via`. Returns `None` if that node is allowed to reject it.
     pub(super) fn begin(&self, via: usize) -> Option<Begun> {
         let (now, sight) = (Instant::now(), self.sight.borrow());
         let is_calm = sight.harmed.is_none_or(|harmed| now > harmed + CALM);
@@ -99,7 +100,8 @@ impl Behind {
         must.then_some(Begun(now))
     }
 
-    /// It has answered, or not. What else went wrong meanwhile excuses it, unless it had had a second before.
+    /// Records the outcome of a request. A failure is excused if another fault began within a second of the request's
+    /// start.
     pub(super) fn end(&self, Begun(at): Begun, is_served: bool) {
         let sight = self.sight.borrow();
         let new_cut = (!sight.cut.is_empty()).then_some(sight.since);

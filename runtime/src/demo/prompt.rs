@@ -1,10 +1,10 @@
-//! What can be typed at the prompt of `quorate demo`.
+//! Parses the commands of the `quorate demo` prompt.
 
 use std::str::FromStr;
 
 use crate::cli::units;
 
-/// One line of the prompt. Nodes are counted from 0.
+/// One prompt command. Node indices start at 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
     /// `get cart`, `get cart on n2`.
@@ -13,7 +13,7 @@ pub(super) enum Line {
     Put(String, String, Option<usize>),
     /// `kill n2`: SIGKILL.
     Kill(usize),
-    /// `start n2`: again, on the same disk.
+    /// `start n2`: restart with the same data directory.
     Start(usize),
     /// `stop n2`: SIGSTOP.
     Stop(usize),
@@ -25,7 +25,7 @@ pub(super) enum Line {
     Heal,
     /// `load 1000/s`, `load off`.
     Load(u64),
-    /// `check`: judges what was recorded so far.
+    /// `check`: checks the history recorded so far.
     Check,
     Status,
     Help,
@@ -33,15 +33,12 @@ pub(super) enum Line {
     Nothing,
 }
 
-pub(super) const HELP: &str = "\
-put cart apple        write a key; get cart reads it; ... on n2 asks that node
-status                how the cluster fares
-kill n2               SIGKILL; start n2 brings it back on its disk
-stop n2, cont n2      SIGSTOP and SIGCONT: a node that is slow to wake
-partition n1,n2 / n3  cut the links between the two sides; heal opens all
-load 1000/s           clients read and write so often; load off
-check                 judge everything recorded so far
-quit                  end with the verdict, as Ctrl-C does";
+pub(super) const HELP: &str = "put cart apple        write a key; get cart reads it; add 'on n2' to use that node\nstatus                show \
+     the cluster status\nkill n2               SIGKILL a node; start n2 restarts it with its data\nstop n2, cont \
+     n2      pause and resume a node (SIGSTOP and SIGCONT)\npartition n1,n2 / n3  partition the network between two \
+     groups; heal restores all links\nload 1000/s           run clients at this rate; load off stops \
+     them\ncheck                 check the history recorded so far\nquit                  check the history and \
+     exit, like Ctrl-C";
 
 impl FromStr for Line {
     type Err = String;
@@ -49,7 +46,7 @@ impl FromStr for Line {
         let text = text.trim();
         let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         let rest = rest.trim();
-        let alone = |line: Line| if rest.is_empty() { Ok(line) } else { Err(format!("'{word}' takes nothing more")) };
+        let alone = |line: Line| if rest.is_empty() { Ok(line) } else { Err(format!("'{word}' takes no arguments")) };
         match word {
             "get" | "put" => operation(word, rest),
             "kill" => node(rest).map(Line::Kill),
@@ -57,10 +54,10 @@ impl FromStr for Line {
             "stop" => node(rest).map(Line::Stop),
             "cont" => node(rest).map(Line::Continue),
             "partition" => {
-                let (left, right) = rest.split_once('/').ok_or("write: partition n1,n2 / n3")?;
+                let (left, right) = rest.split_once('/').ok_or("usage: partition n1,n2 / n3")?;
                 let (left, right) = (nodes(left)?, nodes(right)?);
                 match left.iter().find(|node| right.contains(node)) {
-                    Some(both) => Err(format!("n{} stands on both sides", both + 1)),
+                    Some(both) => Err(format!("n{} is on both sides of the partition", both + 1)),
                     None => Ok(Line::Partition(left, right)),
                 }
             }
@@ -72,12 +69,12 @@ impl FromStr for Line {
             "help" | "?" => alone(Line::Help),
             "quit" | "exit" => alone(Line::Quit),
             "" => Ok(Line::Nothing),
-            _ => Err(format!("'{word}' is no command; try help")),
+            _ => Err(format!("unknown command '{word}'; try help")),
         }
     }
 }
 
-/// `get KEY [on NODE]` or `put KEY VALUE [on NODE]`.
+/// Parses `get KEY [on NODE]` or `put KEY VALUE [on NODE]`.
 fn operation(word: &str, rest: &str) -> Result<Line, String> {
     let named = rest.rsplit_once(" on ").and_then(|(rest, name)| Some((rest.trim_end(), node(name.trim()).ok()?)));
     let (rest, node) = named.map_or((rest, None), |(rest, node)| (rest, Some(node)));
@@ -85,15 +82,17 @@ fn operation(word: &str, rest: &str) -> Result<Line, String> {
     match (word, key, value.trim()) {
         ("get", key, "") if !key.is_empty() => Ok(Line::Get(key.to_owned(), node)),
         ("put", key, value) if !value.is_empty() => Ok(Line::Put(key.to_owned(), value.to_owned(), node)),
-        ("get", ..) => Err("write: get KEY, or get KEY on n2".to_owned()),
-        _ => Err("write: put KEY VALUE, or put KEY VALUE on n2".to_owned()),
+        ("get", ..) => Err("usage: get KEY, or get KEY on n2".to_owned()),
+        _ => Err("usage: put KEY VALUE, or put KEY VALUE on n2".to_owned()),
     }
 }
 
-/// `n2` as 1.
+/// Parses a node name into its index: `n2` is 1.
 fn node(text: &str) -> Result<usize, String> {
     let number = text.strip_prefix('n').and_then(|digits| digits.parse::<usize>().ok());
-    number.and_then(|number| number.checked_sub(1)).ok_or_else(|| format!("'{text}' is no node; write n1, n2, ..."))
+    number
+        .and_then(|number| number.checked_sub(1))
+        .ok_or_else(|| format!("'{text}' is not a node name; expected n1, n2, ..."))
 }
 
 fn nodes(text: &str) -> Result<Vec<usize>, String> {
@@ -104,7 +103,7 @@ fn nodes(text: &str) -> Result<Vec<usize>, String> {
 }
 
 impl Line {
-    /// The largest node that is named.
+    /// Returns the highest node index that the command names.
     pub(super) fn largest_node(&self) -> Option<usize> {
         match self {
             Line::Get(_, node) | Line::Put(_, _, node) => *node,

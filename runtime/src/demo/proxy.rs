@@ -1,11 +1,13 @@
-//! The links between the nodes of a demo, as relays that can be cut: partitions without root.
+//! TCP relays between the demo's nodes, which allow network partitions without root privileges.
 //!
-//! Every node is told, for each of its peers, the address of a relay of its own instead of the peer's. The relay
-//! forwards bytes both ways and looks at the state of the two directions before each piece:
+//! Each node is configured with the address of a dedicated relay for each of its peers. A relay forwards bytes in both
+//! directions, and checks the state of the direction before each chunk:
 //!
-//! - *open*: forwarded;
-//! - *stalled*: nothing moves and nobody is told, as when packets are lost; what waits goes on after the heal;
-//! - *severed*: connections are closed and new ones closed at once, as when a host refuses.
+//! - *open*: data is forwarded;
+//! - *stalled*: nothing is forwarded and neither end is notified, as with packet loss; pending data is delivered after
+//!   healing;
+//! - *severed*: existing connections are closed and new ones are closed immediately, as when a host refuses
+//!   connections.
 
 use std::io;
 use std::rc::Rc;
@@ -18,7 +20,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 
-/// What one direction between two nodes does.
+/// The state of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Flow {
     #[default]
@@ -40,17 +42,17 @@ impl Flows {
     }
 }
 
-/// All links of a cluster. Nodes are counted from 0.
+/// All links of a cluster. Node indices start at 0.
 #[derive(Debug)]
 pub(super) struct Links {
     state: watch::Sender<Flows>,
-    /// The port that `from` dials to reach `to`, at `from * nodes + to`.
+    /// The port that `from` dials to reach `to`, at index `from * nodes + to`.
     ports: Vec<u16>,
     nodes: usize,
 }
 
 impl Links {
-    /// Starts one relay for each ordered pair of nodes; `peer_ports` are where the nodes themselves will listen.
+    /// Starts one relay for each ordered pair of nodes. `peer_ports` are the ports on which the nodes will listen.
     pub(super) async fn start(peer_ports: &[u16]) -> io::Result<Self> {
         let nodes = peer_ports.len();
         let (state, _) = watch::channel(Flows { nodes, of: vec![Flow::Open; nodes * nodes] });
@@ -67,18 +69,18 @@ impl Links {
         Ok(Links { state, ports, nodes })
     }
 
-    /// The port that `from` dials to reach `to`.
+    /// Returns the port that `from` dials to reach `to`.
     pub(super) fn port(&self, from: usize, to: usize) -> u16 {
-        assert_ne!(from, to, "a node needs no link to itself");
+        assert_ne!(from, to, "a node has no link to itself");
         self.ports[from * self.nodes + to]
     }
 
-    /// Changes one direction.
+    /// Sets the state of one direction.
     pub(super) fn set(&self, from: usize, to: usize, flow: Flow) {
         self.state.send_modify(|flows| flows.of[from * flows.nodes + to] = flow);
     }
 
-    /// Cuts every direction between two groups.
+    /// Sets both directions of every link between two groups to `flow`.
     pub(super) fn cut(&self, left: &[usize], right: &[usize], flow: Flow) {
         for &a in left {
             for &b in right {
@@ -88,12 +90,12 @@ impl Links {
         }
     }
 
-    /// Opens everything.
+    /// Opens all links.
     pub(super) fn heal(&self) {
         self.state.send_modify(|flows| flows.of.fill(Flow::Open));
     }
 
-    /// The directions that are not open.
+    /// Returns the directions that are not open.
     pub(super) fn closed(&self) -> Vec<(usize, usize, Flow)> {
         let flows = self.state.borrow();
         let pairs = (0..self.nodes).flat_map(|from| (0..self.nodes).map(move |to| (from, to)));
@@ -101,7 +103,7 @@ impl Links {
     }
 }
 
-/// The link that `from` dials to reach `to`.
+/// The relay that `from` dials to reach `to`.
 struct Relay {
     from: usize,
     to: usize,
@@ -109,7 +111,7 @@ struct Relay {
     state: watch::Receiver<Flows>,
 }
 
-/// How long a relay tries to reach the real peer.
+/// Timeout for a relay's connection to the real peer.
 const DIAL_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Relay {
@@ -119,7 +121,7 @@ impl Relay {
                 Ok((near, _)) => {
                     spawn_local(Rc::clone(&self).connect(near));
                 }
-                // Out of descriptors, most likely: the dialler tries again, and so do we.
+                // Most likely out of file descriptors. The dialling node retries, so keep accepting.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
@@ -128,7 +130,7 @@ impl Relay {
     async fn connect(self: Rc<Self>, near: tokio::net::TcpStream) {
         let (there, back) = ((self.from, self.to), (self.to, self.from));
         let mut state = self.state.clone();
-        // A first packet that is lost means a connection that is not made yet.
+        // While a direction is stalled, the handshake packets count as lost, so do not connect yet.
         if !opened(&mut state, there).await || !opened(&mut state, back).await {
             return;
         }
@@ -138,7 +140,7 @@ impl Relay {
         }
         let (near_read, near_write) = near.into_split();
         let (far_read, far_write) = far.into_split();
-        // Both halves end together: a connection of which one direction is gone is no connection.
+        // Close the whole connection when either direction ends.
         tokio::select! {
             () = pump(near_read, far_write, self.state.clone(), there) => {}
             () = pump(far_read, near_write, self.state.clone(), back) => {}
@@ -146,13 +148,13 @@ impl Relay {
     }
 }
 
-/// Waits until a direction is open; `false` if it is severed.
+/// Waits while a direction is stalled. Returns `true` if it is open and `false` if it is severed.
 async fn opened(state: &mut watch::Receiver<Flows>, (from, to): (usize, usize)) -> bool {
     let settled = state.wait_for(|flows| flows.get(from, to) != Flow::Stalled).await;
     settled.is_ok_and(|flows| flows.get(from, to) == Flow::Open)
 }
 
-/// Forwards one direction until it is severed or either side ends.
+/// Forwards one direction until it is severed or either end closes.
 async fn pump(
     mut read: OwnedReadHalf,
     mut write: OwnedWriteHalf,
@@ -223,10 +225,13 @@ mod tests {
             assert!(says(&mut stream, 1).await);
             links.cut(&[0], &[1], Flow::Stalled);
             assert_eq!(links.closed().len(), 2);
-            assert!(!says(&mut stream, 2).await, "nothing comes through");
+            assert!(!says(&mut stream, 2).await, "a stalled link forwards nothing");
             links.heal();
             let mut answer = [0];
-            timeout(SHORT, stream.read_exact(&mut answer)).await.expect("it goes on").unwrap();
+            timeout(SHORT, stream.read_exact(&mut answer))
+                .await
+                .expect("pending data is delivered after healing")
+                .unwrap();
             assert_eq!(answer, [2]);
         });
     }
@@ -240,9 +245,9 @@ mod tests {
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(says(&mut stream, 1).await);
             links.cut(&[0], &[1], Flow::Severed);
-            assert_eq!(timeout(SHORT, stream.read(&mut [0])).await.expect("closed").unwrap_or(0), 0);
+            assert_eq!(timeout(SHORT, stream.read(&mut [0])).await.expect("the connection is closed").unwrap_or(0), 0);
             let mut second = TcpStream::connect(address).await.unwrap();
-            assert_eq!(timeout(SHORT, second.read(&mut [0])).await.expect("closed").unwrap_or(0), 0);
+            assert_eq!(timeout(SHORT, second.read(&mut [0])).await.expect("the connection is closed").unwrap_or(0), 0);
             links.heal();
             let mut third = TcpStream::connect(address).await.unwrap();
             assert!(says(&mut third, 3).await);
@@ -259,7 +264,7 @@ mod tests {
             links.set(1, 0, Flow::Stalled);
             assert!(!says(&mut stream, 2).await, "the echo does not come back");
             links.heal();
-            assert!(!says(&mut stream, 3).await, "the older echo comes first");
+            assert!(!says(&mut stream, 3).await, "the earlier echo arrives first");
         });
     }
 }

@@ -1,4 +1,4 @@
-//! The prompt of a demo: one line, one act.
+//! The demo's interactive prompt, which executes one command per line.
 
 use std::io::{BufRead, IsTerminal};
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::cli::exit::{Failure, words};
 use crate::cli::units::{grouped, show};
 use quorate_server::client::{Answer, Answered};
 
-/// Until `quit` or the end of the input.
+/// Runs the prompt until `quit` or the end of the input.
 pub(super) async fn converse(
     console: &Console,
     cluster: &mut Cluster,
@@ -27,7 +27,7 @@ pub(super) async fn converse(
     history: &Path,
 ) -> Result<(), Failure> {
     let (sender, mut lines) = mpsc::unbounded_channel();
-    // Blocking reads of stdin cannot be awaited; this thread ends with the process.
+    // Reading stdin blocks, so it runs on its own thread, which ends with the process.
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines() {
             let Ok(line) = line else { return };
@@ -49,7 +49,8 @@ pub(super) async fn converse(
         match line.parse::<Line>() {
             Ok(Line::Quit) => return Ok(()),
             Ok(line) if line.largest_node().is_some_and(|node| node >= cluster.nodes.len()) => {
-                console.complain("error", format!("there are nodes n1 to n{}", cluster.nodes.len()));
+                console
+                    .complain("error", format!("no such node: this cluster has nodes n1 to n{}", cluster.nodes.len()));
             }
             Ok(line) => match act(&line, console, cluster, load, history, &mut hand).await {
                 Ok(words) if words.is_empty() => {}
@@ -80,10 +81,10 @@ async fn act(
         }
         Line::Kill(node) => {
             cluster.nodes[*node].kill().await?;
-            format!("n{} is dead", node + 1)
+            format!("n{} was killed", node + 1)
         }
         Line::Start(node) => {
-            anyhow::ensure!(cluster.nodes[*node].state == State::Down, "n{} runs already", node + 1);
+            anyhow::ensure!(cluster.nodes[*node].state == State::Down, "n{} is already running", node + 1);
             cluster.nodes[*node].start()?;
             let started = Instant::now();
             cluster.nodes[*node].ready(started + READY_PATIENCE).await?;
@@ -91,15 +92,15 @@ async fn act(
         }
         Line::Stop(node) => {
             cluster.nodes[*node].stop()?;
-            format!("n{} is stopped", node + 1)
+            format!("n{} is paused", node + 1)
         }
         Line::Continue(node) => {
             cluster.nodes[*node].proceed()?;
-            format!("n{} goes on", node + 1)
+            format!("n{} has resumed", node + 1)
         }
         Line::Partition(left, right) => {
             cluster.links.cut(left, right, Flow::Stalled);
-            format!("{} directions are cut", cluster.links.closed().len())
+            format!("{} link directions are blocked", cluster.links.closed().len())
         }
         Line::Heal => {
             cluster.links.heal();
@@ -108,7 +109,7 @@ async fn act(
         Line::Load(rate) => {
             load.set_rate(*rate);
             if *rate == 0 {
-                "the clients rest".to_string()
+                "the load is stopped".to_string()
             } else {
                 format!("{} operations per second", grouped(*rate))
             }
@@ -127,7 +128,7 @@ async fn act(
     Ok(said)
 }
 
-/// Whom to ask when nobody was named.
+/// Returns the first running node, which is used if a command names none.
 fn first_up(cluster: &Cluster) -> usize {
     cluster.nodes.iter().position(|node| node.state == State::Up).unwrap_or(0)
 }
@@ -135,22 +136,22 @@ fn first_up(cluster: &Cluster) -> usize {
 fn answer(answered: Option<Answered>, via: usize) -> String {
     match answered.map(|answered| answered.answer) {
         Some(Answer::Value(value)) => String::from_utf8_lossy(&value).into_owned(),
-        Some(Answer::Missing) => "(nothing)".to_owned(),
+        Some(Answer::Missing) => "(no value)".to_owned(),
         Some(Answer::Stored) => "stored".to_owned(),
-        Some(Answer::Unmet) => "not stored: it holds something else".to_owned(),
-        Some(Answer::Failed(words)) => format!("refused: {words}"),
-        Some(Answer::Unknown(words)) => format!("nobody knows whether it happened: {words}"),
-        None => format!("no answer from n{}; a write may have happened", via + 1),
+        Some(Answer::Unmet) => "not stored: the condition does not hold".to_owned(),
+        Some(Answer::Failed(words)) => format!("rejected: {words}"),
+        Some(Answer::Unknown(words)) => format!("outcome unknown: {words}"),
+        None => format!("no reply from n{}; a write may or may not have been applied", via + 1),
     }
 }
 
 async fn status(console: &Console, cluster: &Cluster, load: &Load) -> String {
     let admins = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
-    let mut text = screen(admins, console).await.unwrap_or_else(|| "no node answers\n".to_owned());
+    let mut text = screen(admins, console).await.unwrap_or_else(|| "no node is reachable\n".to_owned());
     let stopped = cluster.nodes.iter().filter(|node| node.state == State::Stopped);
-    stopped.for_each(|node| text += &format!("{} is stopped; cont {0} lets it go on\n", node.name));
+    stopped.for_each(|node| text += &format!("{} is paused; cont {0} resumes it\n", node.name));
     for (from, to, flow) in cluster.links.closed() {
-        text += &format!("nothing goes from n{} to n{} ({flow:?}); heal opens all links\n", from + 1, to + 1);
+        text += &format!("the link from n{} to n{} is blocked ({flow:?}); heal restores all links\n", from + 1, to + 1);
     }
     let done = load.done();
     text + &format!(

@@ -1,9 +1,12 @@
-//! What a demo's history comes to.
+//! Verifies the history of a demo.
 //!
-//! Keys of registers (`lin:`) and of chains (`cas:`): the checker decides whether they are linearizable; the last reads are part of the history, so
-//! a lost acknowledged write is a violation like any other. Other keys are lww at R+W>N: a ledger compares what was
-//! acknowledged with what was read last, and every read with what had been shown before it began. And since all nodes
-//! share one machine's clock, or know that theirs is wrong, no read may show a write that an acknowledged one followed.
+//! Register (`lin:`) and chain (`cas:`) keys are checked for linearizability. The final reads are part of the history,
+//! so a lost acknowledged write is a violation like any other.
+//!
+//! Other keys are lww with R + W > N, and get three checks. The final read must be at least as new as every
+//! acknowledged write. No read may be older than a version returned before it began. And no read may return a write
+//! that an acknowledged write followed in real time; this holds because all nodes share one machine's clock, or know
+//! that theirs is wrong.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -14,30 +17,30 @@ use quorate_checker::{
 };
 use quorate_core::types::version::Version;
 
-/// How all other keys are judged.
+/// The model against which keys in the default keyspace are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plain {
-    /// By what lww promises at R+W>N.
+    /// The guarantees of lww with R + W > N.
     Lww,
-    /// As if they were linearizable.
+    /// Linearizability.
     Linearizable,
 }
 
-/// What was found.
+/// The result of the verification.
 #[derive(Debug)]
 pub(super) struct Judgement {
     pub(super) verdict: Verdict,
-    /// What is wrong, in words, the worst first.
+    /// Descriptions of the violations, most severe first.
     pub(super) findings: Vec<String>,
     pub(super) operations: usize,
     pub(super) linearizable_keys: usize,
     pub(super) lww_keys: usize,
-    /// Acknowledged writes of lww keys that were looked for at the end.
+    /// The number of acknowledged writes to lww keys that were checked against the final reads.
     pub(super) ledger: usize,
 }
 
 impl Judgement {
-    /// Adds what was found otherwise than in the history.
+    /// Adds violations that were found outside the history.
     pub(super) fn add(&mut self, findings: impl Iterator<Item = String>) {
         let known = self.findings.len();
         self.findings.extend(findings);
@@ -47,7 +50,7 @@ impl Judgement {
     }
 }
 
-/// Judges a recorded history. `last_reader` is the client whose reads came after everything else, if there was one.
+/// Checks a recorded history. `last_reader` names the client that performed the final reads, if there were any.
 pub(super) fn judge(file: &Path, plain: Plain, last_reader: Option<&str>) -> anyhow::Result<Judgement> {
     let history = read_jsonl(std::fs::File::open(file)?)?;
     Ok(judge_history(&history, plain, last_reader))
@@ -56,7 +59,7 @@ pub(super) fn judge(file: &Path, plain: Plain, last_reader: Option<&str>) -> any
 fn judge_history(history: &History, plain: Plain, last_reader: Option<&str>) -> Judgement {
     let is_strict = |key: KeyId| plain == Plain::Linearizable || is_linearizable(history.key_name(key));
     let by_key = history.by_key();
-    // What keys of siblings hold is no one write's: carts.rs judges those.
+    // The value of a sibling key does not come from a single write. The cart workload checks those keys.
     let is_judged = |key: &KeyId| !history.key_name(*key).starts_with("sib:");
     let keys = (0..by_key.keys() as u32).map(KeyId).filter(is_judged);
     let (strict, lww): (Vec<_>, Vec<_>) = keys.partition(|key| is_strict(*key));
@@ -94,7 +97,7 @@ fn judge_history(history: &History, plain: Plain, last_reader: Option<&str>) -> 
     }
 }
 
-/// Whether that is promised of a key by itself.
+/// Returns whether the key's keyspace guarantees linearizability.
 pub(super) fn is_linearizable(key: &str) -> bool {
     ["lin:", "cas:"].iter().any(|prefix| key.starts_with(prefix))
 }
@@ -104,7 +107,7 @@ fn version_of(operation: &Operation) -> Option<Version> {
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 
-/// Compares the last reads of a key with its acknowledged writes; returns how many writes were looked for.
+/// Compares the final reads of a key with its acknowledged writes. Returns the number of writes checked.
 fn lost_writes(
     operations: &[&Operation],
     is_last: impl Fn(&Operation) -> bool,
@@ -127,23 +130,23 @@ fn lost_writes(
             && *highest > seen
         {
             findings.push(format!(
-                "{key} lost the acknowledged write of {value} ({highest}): at the end it holds {} ({seen})",
+                "{key} lost the acknowledged write of {value} ({highest}): its final value is {} ({seen})",
                 read.value
             ));
         }
         let wrote_it = |write: &&&Operation| match version_of(write) {
             Some(version) => version == seen && write.value == read.value,
-            // Its coordinator died before it said which version the write has.
+            // The write's coordinator died before it reported the version.
             None => write.outcome == Outcome::Unknown && write.value == read.value,
         };
         if !seen.is_absent() && !operations.iter().filter(is_write).any(|write| wrote_it(&write)) {
-            findings.push(format!("{key} holds {} ({seen}) at the end, which nobody wrote", read.value));
+            findings.push(format!("{key} has the final value {} ({seen}), which no client wrote", read.value));
         }
     }
     acknowledged.len()
 }
 
-/// Finds reads that are older than what an operation had shown that ended before they began.
+/// Finds a read that returned an older version than an operation that completed before the read began.
 fn stale_reads(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
     let shown = operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
     let mut by_start: Vec<(&Operation, Version)> =
@@ -172,8 +175,9 @@ fn stale_reads(operations: &[&Operation], key: &str, history: &History, findings
     }
 }
 
-/// Finds reads that show a write although another, begun after it had ended, was acknowledged before they began: what a
-/// wrong clock does to whoever trusts it. To its client the later write is lost, whatever the versions say.
+/// Finds a read that returned a write although a later, non-overlapping write was acknowledged before the read began.
+///
+/// This is the effect of trusting a wrong clock. For its client the later write is lost, whatever the versions say.
 fn hidden_writes(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
     let mut writes: Vec<(&Operation, Version)> = (operations.iter())
         .filter(|operation| operation.kind == Kind::Write && operation.outcome == Outcome::Ok)
@@ -193,12 +197,14 @@ fn hidden_writes(operations: &[&Operation], key: &str, history: &History, findin
             latest = latest.filter(|(latest, _)| latest.invoke >= write.0.invoke).or(Some(write));
         }
         let Some((write, hidden)) = latest else { continue };
-        // What nobody acknowledged may take effect at any time.
+        // A write that was never acknowledged may take effect at any time.
         let is_older = version.is_absent() || ended.get(&version).is_some_and(|ended| *ended < write.invoke);
         if is_older && version != hidden {
             let (read, write) =
                 (describe_with_version(history, (read, version)), describe_with_version(history, (write, hidden)));
-            findings.push(format!("{key}: {read}, which had ended before {write} began and was acknowledged"));
+            findings.push(format!(
+                "{key}: {read}, a value whose write had ended before {write} began and was acknowledged"
+            ));
             return;
         }
     }
@@ -210,7 +216,7 @@ fn describe_with_version(history: &History, (operation, version): (&Operation, V
     format!("{} {verb} {} ({version}) at {ret}", history.client_name(operation.client), operation.value)
 }
 
-/// Writes whose value occurs twice would make every judgement doubtful: values of a demo never do.
+/// Returns whether all written values are distinct. The checks rely on this, and the demo's clients guarantee it.
 #[cfg(test)]
 pub(super) fn values_are_unique(history: &History) -> bool {
     let mut seen = std::collections::HashSet::new();
@@ -257,17 +263,17 @@ mod tests {
                 "lost",
             ),
             (
-                "a value nobody wrote",
+                "a value that was never written",
                 last(r#"{"p":"last","f":"get","k":"k","v":"7","inv":10,"ret":11,"r":"ok","ver":"30.n1.i1.7"}"#),
-                "nobody wrote",
+                "no client wrote",
             ),
             (
-                "nobody could read it",
+                "the final read failed",
                 last(r#"{"p":"last","f":"get","k":"k","inv":10,"ret":11,"r":"fail"}"#),
                 "could not be read",
             ),
             (
-                "a read went back",
+                "a read returned an older version",
                 format!(
                     "{GOOD}\n{}",
                     r#"{"p":"c","f":"get","k":"k","v":"1","inv":5,"ret":6,"r":"ok","ver":"10.n1.i1.1"}"#
@@ -281,7 +287,7 @@ mod tests {
                     "\n",
                     r#"{"p":"last","f":"get","k":"k","v":"2","inv":10,"ret":11,"r":"ok","ver":"20.n2.i1.1"}"#
                 )),
-                "which had ended before c wrote 3",
+                "whose write had ended before c wrote 3",
             ),
         ] {
             let judgement = judged(&history, Plain::Lww);

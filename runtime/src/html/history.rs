@@ -1,4 +1,5 @@
-//! The page of a judged history: what is wrong first, then any key or client, then latency and rate.
+//! The HTML page for a checked history: violations first, then a view of any key or client, then latency and
+//! throughput.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -12,41 +13,41 @@ use super::{Page, fitted, steps};
 
 pub(super) const SCRIPT: &str = include_str!("history.js");
 
-/// Bytes that an operation takes at least.
+/// Lower bound on the bytes that one operation adds to the page.
 const OPERATION_BYTES_MIN: u64 = 24;
-/// Findings that are drawn.
+/// Maximum number of findings shown.
 const FINDINGS_MAX: usize = 100;
-/// Operations of one finding that are drawn: a search hands over all that it had.
+/// Maximum number of operations drawn per finding. A finding from a search includes all operations that were searched.
 const DRAWN_MAX: usize = 60;
-/// Keys that are listed, the worst first.
+/// Maximum number of keys listed, worst verdict first.
 const KEYS_MAX: usize = 2_000;
-/// The largest whole number that every browser holds exactly.
+/// The limit up to which JavaScript represents integers exactly.
 const EXACT_MAX: Time = 1 << 53;
 
-/// What is drawn.
+/// The inputs for a history's page.
 pub(crate) struct Picture<'a> {
-    /// The file that was judged.
+    /// The name of the checked file.
     pub(crate) name: &'a str,
     pub(crate) verdict: Verdict,
-    /// The report in words, as the command line prints it.
+    /// The report as the command line prints it.
     pub(crate) words: &'a str,
     pub(crate) judged: &'a Judged,
     pub(crate) bytes_max: u64,
 }
 
-/// What is the same however many operations have room.
+/// The page data that does not depend on how many operations fit.
 struct Frame {
-    /// All operations, those first without which the page would say little.
+    /// All operations, most relevant first.
     nearest: Vec<OperationId>,
-    /// What times count from, where they are longer than what a browser reads.
+    /// The offset subtracted from times that are too large for JavaScript to represent exactly.
     origin: Time,
-    /// Where each operation stands in an order of its key that explains every answer; 0 is nowhere.
+    /// Each operation's position in the linearization of its key, starting at 1; 0 if it has none.
     places: Vec<u32>,
     plots: Value,
 }
 
 impl Picture<'_> {
-    /// The whole page.
+    /// Renders the complete page.
     pub(crate) fn html(&self) -> String {
         let Judged { history, keys, .. } = self.judged;
         let mut places = vec![0; history.len()];
@@ -59,7 +60,7 @@ impl Picture<'_> {
         fitted(self.bytes_max, most, |count| self.page(&frame, count)).1
     }
 
-    /// Times since 1970 in nanoseconds are longer than what a browser reads exactly.
+    /// Returns the time offset. It is nonzero if times exceed JavaScript's exact range, as nanoseconds since 1970 do.
     fn origin(&self) -> Time {
         let operations = self.judged.history.operations().iter();
         let ends = operations.clone().map(Operation::end).filter(|end| *end != NEVER);
@@ -69,7 +70,8 @@ impl Picture<'_> {
         }
     }
 
-    /// What shows a finding, then what lies close in time to the first one, above all on its key.
+    /// Orders operations by relevance: those in findings first, then by distance in time from the first finding,
+    /// favouring its key.
     fn nearest_first(&self) -> Vec<OperationId> {
         let Judged { history, findings, .. } = self.judged;
         let telling: BTreeSet<OperationId> = findings.iter().take(FINDINGS_MAX).flat_map(drawn).collect();
@@ -127,7 +129,8 @@ impl Picture<'_> {
         .html()
     }
 
-    /// The keys that are listed, and where each stands: the worst, then the largest, and those of the operations.
+    /// Returns the key table and each key's index in it. Keys are sorted by worst verdict, then by size, followed by
+    /// any other keys of the shown operations.
     fn keys(&self, ids: &[OperationId]) -> (Vec<Value>, HashMap<KeyId, usize>) {
         let Judged { history, keys, .. } = self.judged;
         let mut reports: Vec<&KeyReport> = keys.iter().collect();
@@ -181,15 +184,16 @@ impl Picture<'_> {
             let center = if self.judged.findings.is_empty() { "the beginning" } else { "the first finding" };
             let [shown, all] = [shown, all].map(|count| grouped(count as u64));
             format!(
-                "Only {shown} of {all} operations are in this file, those closest in time to {center}; verdicts, latencies \
-                 and rates are of all. More of them: quorate check {} --html FILE --html-budget {budget}MB",
+                "This file contains only {shown} of {all} operations, those closest in time to {center}; verdicts, \
+                 latencies and rates cover all operations. To include more: quorate check {} --html FILE \
+                 --html-budget {budget}MB",
                 self.name
             )
         })
     }
 }
 
-/// The operations of a finding that have room in a picture, the telling ones first.
+/// Returns the operations of a finding that fit in a diagram, most relevant first.
 fn drawn(finding: &Finding) -> impl Iterator<Item = OperationId> + '_ {
     finding.operations.iter().copied().take(DRAWN_MAX)
 }

@@ -1,19 +1,20 @@
-//! Pages: one file each that a browser opens without a network, about a run, a history or a sweep.
+//! Self-contained HTML reports for a run, a history or a sweep. Each is one file that needs no network access.
 //!
-//! A page is a shell (shell.html, shell.css, shell.js), a script of its own, and data. The head is plain HTML that is
-//! readable without scripts: the verdict, the words for it, the command, and what was left out. Everything else is drawn
-//! from the data, which holds the simulator's and the checker's own words: a new message, fault or state needs nothing
-//! here. What is looked at stands in the URL's fragment, so that it can be linked to.
+//! A page consists of a shared shell (shell.html, shell.css, shell.js), its own script, and data. The header is plain
+//! HTML that is readable without JavaScript: the verdict, the text report, the command and a note on omitted content.
+//! The script draws everything else from the data. The data contains the descriptions produced by the simulator and the
+//! checker, so a new message, fault or state needs no change here. The current view is stored in the URL fragment, so
+//! that it can be linked to.
 //!
-//! | file | lives there |
+//! | file | contents |
 //! |---|---|
-//! | mod.rs | the shell, in which foreign text is harmless |
-//! | strings.rs | texts, each written down once |
-//! | film.rs | a run as it is recorded for its page |
+//! | mod.rs | the shell, which escapes all untrusted text |
+//! | strings.rs | the table of interned strings |
+//! | recording.rs | the recording of a run for its page |
 //! | run.rs, run.js | the space-time diagram of a run |
-//! | plots.rs | latency and rate over time |
-//! | history.rs, history.js | a judged history |
-//! | sweep.rs, sweep.js | what a sweep found |
+//! | plots.rs | latency and throughput over time |
+//! | history.rs, history.js | a checked history |
+//! | sweep.rs, sweep.js | the results of a sweep |
 
 pub(crate) mod history;
 mod plots;
@@ -27,26 +28,26 @@ use serde_json::Value;
 
 use crate::build_info;
 
-/// What a page says before any script runs, and what its script draws.
+/// A page's static header, and the script and data that draw the rest.
 pub(crate) struct Page<'a> {
-    /// The name of the window.
+    /// The window title.
     pub(crate) title: &'a str,
-    /// `ok`, `violation`, `unknown`, or another word in one.
+    /// A one-word verdict, such as `ok`, `violation` or `unknown`.
     pub(crate) verdict: &'a str,
-    /// Beside the verdict.
+    /// The text next to the verdict.
     pub(crate) headline: &'a str,
     /// The report as the command line prints it.
     pub(crate) words: &'a str,
-    /// What is not in this file, and the command that brings it.
+    /// A note on the content omitted from this file, with the command that includes it.
     pub(crate) left_out: Option<String>,
-    /// The elements that the script fills.
+    /// The HTML elements that the script fills in.
     pub(crate) body: &'static str,
     pub(crate) script: &'static str,
     pub(crate) data: &'a Value,
 }
 
 impl Page<'_> {
-    /// The whole file.
+    /// Renders the complete HTML file.
     pub(crate) fn html(&self) -> String {
         let left_out = self.left_out.as_ref().map(|words| format!("<p id=\"left-out\">{}</p>", escape(words)));
         format!(
@@ -66,13 +67,14 @@ impl Page<'_> {
     }
 }
 
-/// JSON inside a script element. Only `<` can end such an element or begin a comment in it, and JSON has another way to
-/// write it.
+/// Serializes JSON for embedding in a script element. Only `<` can close the element or start a comment in it, so that
+/// character is escaped.
 fn embed(data: &Value) -> String {
     data.to_string().replace('<', "\\u003c")
 }
 
-/// The first of these pages that fits, from `all` parts down; each try takes as many as the one before had room for.
+/// Renders the page with as many of `all` parts as fit in `bytes_max`, and returns that count and the HTML. Each
+/// attempt estimates the count from the size of the previous one.
 fn fitted(bytes_max: u64, all: usize, page: impl Fn(usize) -> String) -> (usize, String) {
     let mut parts = all;
     loop {
@@ -81,13 +83,13 @@ fn fitted(bytes_max: u64, all: usize, page: impl Fn(usize) -> String) -> (usize,
         if bytes <= bytes_max || parts == 0 {
             return (parts, html);
         }
-        // A little less than what would be exact, since the rest of the page takes its share.
+        // Aim slightly below the proportional count, because the rest of the page also takes space.
         let fits = parts as u64 * bytes_max / bytes * 19 / 20;
         parts = usize::try_from(fits).unwrap_or(parts).min(parts - 1);
     }
 }
 
-/// Numbers that grow, as the steps between them: those are short.
+/// Delta-encodes a sequence. The differences of increasing numbers are shorter than the numbers.
 fn steps(numbers: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let mut last = 0;
     numbers.into_iter().map(|number| number - std::mem::replace(&mut last, number)).collect()
@@ -125,7 +127,11 @@ mod tests {
         let tags = |html: &str| html.matches('<').count();
         assert_eq!(tags(&html), tags(&harmless.html()), "{html}");
         let data = html.split("id=\"data\">").nth(1).unwrap().split("</script>").next().unwrap();
-        assert_eq!(serde_json::from_str::<Value>(data).unwrap(), json!({ HOSTILE: HOSTILE }), "and is read back whole");
+        assert_eq!(
+            serde_json::from_str::<Value>(data).unwrap(),
+            json!({ HOSTILE: HOSTILE }),
+            "the data survives escaping"
+        );
     }
 
     #[test]
@@ -134,11 +140,10 @@ mod tests {
         assert_eq!(fitted(10_000, 50, page).0, 50);
         let (parts, html) = fitted(1_000, 5_000, page);
         assert!((60..=90).contains(&parts) && html.len() <= 1_000, "{parts}");
-        assert_eq!(fitted(10, 5_000, page).0, 0, "what cannot be left out stays");
+        assert_eq!(fitted(10, 5_000, page).0, 0, "the fixed part of the page is kept even if it exceeds the budget");
     }
 
-    /// How much lighter one colour is than another, from 1 to 21, by the formula of the Web Content Accessibility
-    /// Guidelines.
+    /// Returns the contrast ratio of two colours, from 1 to 21, as defined by the Web Content Accessibility Guidelines.
     fn contrast(one: &str, other: &str) -> f64 {
         let light = |hex: &str| {
             let digits = hex.trim_start_matches('#');
@@ -148,7 +153,8 @@ mod tests {
                 digits.to_owned()
             };
             let part = |at: usize| {
-                let part = f64::from(u8::from_str_radix(&wide[at..at + 2], 16).expect("a colour")) / 255.0;
+                let part =
+                    f64::from(u8::from_str_radix(&wide[at..at + 2], 16).expect("the colour is hexadecimal")) / 255.0;
                 if part <= 0.04045 { part / 12.92 } else { ((part + 0.055) / 1.055).powf(2.4) }
             };
             0.2126 * part(0) + 0.7152 * part(2) + 0.0722 * part(4) + 0.05
@@ -163,8 +169,8 @@ mod tests {
         assert_eq!(schemes.len(), 2);
         for scheme in schemes {
             let of = |name: &str| {
-                let rest = scheme.split(&format!("--{name}: ")).nth(1).expect("it is defined");
-                rest.split(';').next().expect("a value")
+                let rest = scheme.split(&format!("--{name}: ")).nth(1).expect("the CSS variable is defined");
+                rest.split(';').next().expect("the CSS variable has a value")
             };
             for name in ["ink", "soft", "ok", "bad", "unknown", "need"] {
                 for ground in ["bg", "panel"] {
@@ -173,7 +179,7 @@ mod tests {
                 }
             }
             for ground in ["okfill", "badfill"] {
-                assert!(contrast(of("ink"), of(ground)) >= 7.0, "words in bars");
+                assert!(contrast(of("ink"), of(ground)) >= 7.0, "labels inside bars need high contrast");
             }
         }
     }

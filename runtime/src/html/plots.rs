@@ -1,23 +1,23 @@
-//! Latency and rate over time, as people who test databases expect them: for each kind of call, in a few hundred steps.
+//! Jepsen-style latency and throughput plots: one series per kind of operation, over a few hundred time buckets.
 
 use std::collections::BTreeMap;
 
 use quorate_checker::{Clock, History, Outcome, Time};
 use serde_json::{Value, json};
 
-/// Steps of time.
+/// Number of time buckets.
 const STEPS: usize = 200;
 
-/// The calls of one kind.
+/// The operations of one kind.
 #[derive(Default)]
 struct Series {
-    /// Step and latency of each that ended well.
+    /// The bucket and latency of each successful operation.
     latencies: Vec<(usize, Time)>,
-    /// How many began in each step, by outcome.
+    /// The number of operations invoked in each bucket, by outcome.
     counts: [Vec<u32>; 3],
 }
 
-/// The plots of a history, whose times count from `origin`.
+/// Computes the plot data for a history, with times relative to `origin`.
 pub(super) fn over_time(history: &History, origin: Time) -> Value {
     let operations = history.operations();
     let last = |operation: &quorate_checker::Operation| match operation.end() {
@@ -38,7 +38,7 @@ pub(super) fn over_time(history: &History, origin: Time) -> Value {
             series.latencies.push((at(operation.invoke), operation.ret.saturating_sub(operation.invoke)));
         }
     }
-    // Positions in a log are no times: a call takes as many of them as there were others.
+    // Log positions are not times: an operation's length in them only counts the events in between.
     let has_times = history.clock() != Clock::Ticks;
     json!({
         "from": from.saturating_sub(origin), "step": step,
@@ -67,7 +67,7 @@ impl Series {
     }
 }
 
-/// Half are below the first, 95 and 99 of a hundred below the next two, none above the last.
+/// Returns the 50th, 95th and 99th percentiles and the maximum.
 fn quantiles(sorted: &[Time]) -> Option<[Time; 4]> {
     let last = sorted.len().checked_sub(1)?;
     Some([50, 95, 99, 100].map(|percent| sorted[last * percent / 100]))

@@ -1,8 +1,8 @@
-//! A run as it is recorded for its page.
+//! Records a run for its HTML page.
 //!
-//! What each node was and who was cut off is kept of the whole run, since it is little. Events with what followed from
-//! them are told for a part of it, and the states of nodes for a part of that: they are written out and compared event
-//! by event, which takes a hundred times as long as the event itself.
+//! Node status and network partitions are small, so they are recorded for the whole run. Events and their effects are
+//! recorded for a range of the run, and node states for a smaller range within it. States are formatted and diffed
+//! after each event, which takes about a hundred times as long as the event itself.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,36 +10,37 @@ use std::ops::Range;
 use quorate_core::types::id::NodeId;
 use quorate_sim::{Difference, EVENTS_MAX, Plan, Session, Told, differences};
 
-/// An event, and the fields of nodes that are not as they were before.
+/// One event, and the node fields that it changed.
 pub(super) struct Shot {
     pub(super) told: Told,
     pub(super) changes: Changes,
 }
 
-/// From an event on, at a time in microseconds.
+/// A value with the event number and the time, in microseconds, from which it holds.
 pub(super) type Since<T> = (u64, u64, T);
 
-/// Fields of nodes that are not as they were.
+/// The changed fields of each node.
 type Changes = Vec<(NodeId, Vec<Difference>)>;
 
 pub(super) struct Film {
     pub(super) shots: Vec<Shot>,
-    /// No event of the run lies before or behind those that were to be told.
+    /// Whether the recorded range covers the whole run.
     pub(super) is_whole: bool,
-    /// The last event of the run was to be told.
+    /// Whether the recorded range includes the run's last event.
     pub(super) has_end: bool,
-    /// Of which shots the states were compared, and all fields of the nodes before that.
+    /// The indices of the events whose state changes were recorded. `base` has the complete node states before the
+    /// first of them.
     pub(super) states: Range<usize>,
     pub(super) base: Changes,
-    /// How each node fared, and since when.
+    /// The status changes of each node.
     pub(super) conditions: Vec<Vec<Since<&'static str>>>,
-    /// From whom to whom nothing passed.
+    /// The changes to the set of blocked links, as (from, to) pairs.
     pub(super) cuts: Vec<Since<Vec<(NodeId, NodeId)>>>,
-    /// Events of the whole run.
+    /// The number of events in the whole run.
     pub(super) events: u64,
 }
 
-/// Runs a plan and records it: which events, and of which of them the states.
+/// Runs a plan, recording the events in the range `events` and the node states in the range `states`.
 pub(super) fn record(plan: &Plan, events: &Range<u64>, states: &Range<u64>) -> Result<Film, String> {
     let mut session = Session::new(plan)?;
     let nodes: Vec<NodeId> = (1..=session.nodes()).map(NodeId).collect();
@@ -83,13 +84,13 @@ pub(super) fn record(plan: &Plan, events: &Range<u64>, states: &Range<u64>) -> R
     Ok(film)
 }
 
-/// The nodes whose states an event may change: it comes to them, or they do something.
+/// Returns the nodes whose state an event may have changed: its target, and any node that acted.
 fn concerned(told: &Told) -> BTreeSet<NodeId> {
     told.deeds.iter().map(|deed| deed.node).chain([told.moment.node]).flatten().collect()
 }
 
-/// What is different in these nodes. One that is down keeps the state that it had, to be compared with that of its next
-/// process.
+/// Diffs each node against its last known state. A node that is down keeps its last state, which is compared with its
+/// state after the restart.
 fn changes(session: &Session, nodes: impl IntoIterator<Item = NodeId>, known: &mut [String]) -> Changes {
     let mut changes = Vec::new();
     for node in nodes {
@@ -103,7 +104,7 @@ fn changes(session: &Session, nodes: impl IntoIterator<Item = NodeId>, known: &m
 }
 
 impl Film {
-    /// Notes what has changed on the scene.
+    /// Records any change in node status or blocked links.
     fn look(&mut self, session: &Session, nodes: &[NodeId], may_cut: bool) {
         let (step, at) = (session.events(), session.now());
         for (node, changes) in nodes.iter().zip(&mut self.conditions) {

@@ -1,4 +1,4 @@
-//! The page of a run: a space-time diagram with everything that can be asked of an event.
+//! The HTML page for a run: a space-time diagram with the details of every event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,31 +17,32 @@ use super::{Page, fitted, steps};
 
 pub(super) const SCRIPT: &str = include_str!("run.js");
 
-/// Bytes that an event takes at least.
+/// Lower bound on the bytes that one event adds to the page.
 const EVENT_BYTES_MIN: u64 = 120;
-/// The same for an event whose nodes' states are compared, which takes time too: about a second for a thousand events.
+/// Lower bound on the bytes for an event with node state diffs. Diffing also takes time: about one second per thousand
+/// events.
 const STATE_BYTES_MIN: u64 = 800;
 
-/// What an operation takes, roughly. All of them are in the file as long as that is no more than a quarter of it.
+/// Approximate bytes per operation. All operations are included if they take at most a quarter of the file.
 const OP_BYTES: u64 = 100;
 
-/// What is drawn.
+/// The inputs for a run's page.
 pub(crate) struct Picture<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) report: &'a Report,
-    /// The report in words, as the command line prints it.
+    /// The report as the command line prints it.
     pub(crate) words: String,
-    /// What the violation takes, if that was asked.
+    /// The causes of the violation, if they were analyzed.
     pub(crate) why: Option<&'a Why>,
-    /// Around which event, where not all have room; the end of a run that fails, else its beginning.
+    /// The event to centre on if the run does not fit. Defaults to the end of a failing run, otherwise the beginning.
     pub(crate) around: Option<u64>,
-    /// What names this run on a command line: its file, or its seed with flags.
+    /// The command-line arguments that identify this run: its file, or its seed with flags.
     pub(crate) subject: &'a str,
     pub(crate) bytes_max: u64,
 }
 
 impl Picture<'_> {
-    /// The whole page.
+    /// Renders the complete page.
     pub(crate) fn html(&self) -> Result<String, String> {
         let film = record(
             self.plan,
@@ -53,7 +54,7 @@ impl Picture<'_> {
         if whole.len() as u64 <= self.bytes_max {
             return Ok(whole);
         }
-        // Events first, since every state belongs to one; the states take what is left.
+        // Fit the events first, because every state diff belongs to an event. The states get the remaining space.
         let (events, _) = fitted(self.bytes_max / 10 * 7, count, |events| self.page(&film, events, 0));
         Ok(fitted(self.bytes_max, events, |states| self.page(&film, events, states)).1)
     }
@@ -63,13 +64,13 @@ impl Picture<'_> {
         self.around.unwrap_or(if is_broken { self.report.events } else { 0 })
     }
 
-    /// So many events around the center.
+    /// Returns a range of `count` event numbers around the centre.
     fn around(&self, count: u64) -> Range<u64> {
         let from = self.center().saturating_sub(count / 2).min((self.report.events + 1).saturating_sub(count));
         from..from.saturating_add(count)
     }
 
-    /// The places of so many shots around the center.
+    /// Returns the indices of the `count` recorded events nearest to the centre.
     fn nearest(&self, film: &Film, count: usize) -> Range<usize> {
         let center = film.shots.partition_point(|shot| shot.told.moment.step < self.center());
         let from = center.saturating_sub(count / 2).min(film.shots.len() - count);
@@ -109,9 +110,9 @@ impl Picture<'_> {
             "messages": messages.into_texts(),
             "texts": strings.into_texts(),
         });
-        let verdict = serde_json::to_value(report.verdict).expect("a word");
+        let verdict = serde_json::to_value(report.verdict).expect("a verdict serializes to JSON");
         let property =
-            report.first().map(|violation| format!("{} is broken: ", violation.property.name())).unwrap_or_default();
+            report.first().map(|violation| format!("{} is violated: ", violation.property.name())).unwrap_or_default();
         Page {
             title: &format!("{} {:#x}: {}", report.scenario, report.seed, verdict.as_str().unwrap_or_default()),
             verdict: verdict.as_str().unwrap_or_default(),
@@ -129,8 +130,8 @@ impl Picture<'_> {
         self.report.history.len() as u64 * OP_BYTES <= self.bytes_max / 4
     }
 
-    /// All operations; where they are too many, those that the violation is about, that were under way, or that some of these
-    /// events belong to.
+    /// Returns the operations to include. If all are too many, returns those that are part of a violation, overlap the
+    /// shown events in time, or are referenced by them.
     fn operations(&self, shots: &[Shot]) -> Vec<&OpRecord> {
         let time = |shot: Option<&Shot>| shot.map_or(0, |shot| shot.told.moment.at);
         let (from, to) = (time(shots.first()), time(shots.last()));
@@ -143,7 +144,7 @@ impl Picture<'_> {
         self.report.history.iter().filter(is_shown).collect()
     }
 
-    /// What is not in the file, and how to get it.
+    /// Describes the content omitted from the file, and how to include it.
     fn left_out(&self, film: &Film, shots: &[Shot], states: &Range<usize>) -> Option<String> {
         let more = format!("quorate trace html {}", self.subject);
         let budget = self.bytes_max.div_ceil(1_000_000) * 10;
@@ -152,20 +153,24 @@ impl Picture<'_> {
         if !film.is_whole || shots.len() < film.shots.len() {
             let operations = if self.has_all_operations() { "all operations" } else { "their operations" };
             return Some(format!(
-                "Only events {first} to {last} of {} are in this file, with {operations} and all faults. Another part: {more} --at 1.5s. More of it: {more} --budget {budget}MB",
+                "This file contains only events {first} to {last} of {}, with {operations} and all faults. For \
+                 another part: {more} --at 1.5s. To include more: {more} --budget {budget}MB",
                 film.events
             ));
         }
         (states.len() < shots.len()).then(|| {
             let from = film.shots.get(states.start).map_or(0, |shot| shot.told.moment.step);
             let to = film.shots.get(states.end.saturating_sub(1)).map_or(0, |shot| shot.told.moment.step);
-            format!("All events are in this file; the states of nodes from event {from} to {to} only. Elsewhere: {more} --at 1.5s. More of them: {more} --budget {budget}MB")
+            format!(
+                "This file contains all events, but node states only for events {from} to {to}. For another part: \
+                 {more} --at 1.5s. To include more: {more} --budget {budget}MB"
+            )
         })
     }
 }
 
-/// A sentence in two parts, which often stand in others too: the head with a sign for the message's name, and what it
-/// says.
+/// Splits a description into its head and its details and interns them separately, since each part often recurs. The
+/// message name in the head is replaced by a placeholder.
 fn halves(words: &str, message: Option<&MessageName>, strings: &mut Strings) -> [usize; 2] {
     let (head, tail) = words.split_once("  ").unwrap_or((words, ""));
     let head = match message {
@@ -222,7 +227,7 @@ fn event_columns(shots: &[Shot], strings: &mut Strings, messages: &mut Strings) 
     })
 }
 
-/// The states of nodes: all of them where they begin, then what changes.
+/// Encodes the node states: the full states at the start of the range, then the changes per event.
 fn state_columns(film: &Film, events: &Range<usize>, states: &Range<usize>, strings: &mut Strings) -> Value {
     if states.is_empty() {
         return Value::Null;
@@ -254,7 +259,7 @@ fn state_columns(film: &Film, events: &Range<usize>, states: &Range<usize>, stri
     json!({"from": states.start - events.start, "base": base, "changes": changes})
 }
 
-/// A state is printed as the one element of a list, whose place says nothing.
+/// Interns a field path without its `[0].` prefix, which appears only because a state is printed as a one-element list.
 fn place_of_path(path: &str, strings: &mut Strings) -> usize {
     strings.place(path.trim_start_matches("[0]."))
 }
@@ -271,7 +276,7 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
     };
     let note = |op: &OpRecord| {
         let version = op.version.map(|version| format!(", version {version}")).unwrap_or_default();
-        format!("via {}, {}{version}", op.via, counted(usize::from(op.acks), "home"))
+        format!("via {}, {}{version}", op.via, counted(usize::from(op.acks), "replica"))
     };
     let ending = |op: &OpRecord| match op.ending {
         Ending::Ok => "ok",
@@ -289,7 +294,7 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
     })
 }
 
-/// The faults that had begun when the run ended.
+/// Encodes the faults that had started by the end of the run.
 fn fault_columns(plan: &Plan, report: &Report, strings: &mut Strings) -> Value {
     let faults: Vec<_> = plan.faults.iter().filter(|record| record.at <= report.sim_time).collect();
     json!({

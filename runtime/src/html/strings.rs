@@ -1,8 +1,8 @@
-//! Texts, each written down once and known by its place.
+//! String interning for page data: each distinct string is stored once and referenced by index.
 
 use std::collections::HashMap;
 
-/// A table of texts; the first is empty.
+/// A table of interned strings. Index 0 is the empty string.
 pub(super) struct Strings {
     places: HashMap<String, usize>,
     texts: Vec<String>,
@@ -15,7 +15,7 @@ impl Strings {
         strings
     }
 
-    /// Where a text stands.
+    /// Returns the index of `text`, adding it if necessary.
     pub(super) fn place(&mut self, text: &str) -> usize {
         if let Some(place) = self.places.get(text) {
             return *place;

@@ -1,4 +1,5 @@
-//! The page of a sweep: what failed, each kind with a page of its own; what the faults did; and what was never reached.
+//! The HTML page for a sweep: the failures, with a linked page for each kind; the effect of the faults; and the
+//! coverage points never reached.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +14,24 @@ use super::Page;
 
 pub(super) const SCRIPT: &str = include_str!("sweep.js");
 
-/// Seeds of one kind of failure that are listed.
+/// Maximum number of seeds listed per kind of failure.
 const LISTED_MAX: usize = 200;
-/// Of the seeds that took longest, so many are listed.
+/// Number of slowest seeds listed.
 const LONGEST_MAX: usize = 20;
 
-/// What single seeds took, in steps that double.
+/// Histograms of the time and events per seed, in power-of-two buckets.
 #[derive(Debug, Default)]
 pub(crate) struct Costs {
-    /// How many seeds took at least this many microseconds, and less than twice as many.
+    /// Seed counts by run time. The bucket with key `t` covers `t..2t` microseconds.
     times: BTreeMap<u64, u64>,
-    /// The same for events.
+    /// Seed counts by number of events, in the same kind of buckets.
     sizes: BTreeMap<u64, u64>,
-    /// Microseconds, events and seed of those that took longest, the longest first.
+    /// The slowest seeds as (microseconds, events, seed), slowest first.
     longest: Vec<(u64, u64, u64)>,
 }
 
 impl Costs {
-    /// One more seed.
+    /// Records the cost of one seed.
     pub(crate) fn add(&mut self, seed: u64, events: u64, micros: u64) {
         let step = |number: u64| 1 << number.max(1).ilog2();
         *self.times.entry(step(micros)).or_default() += 1;
@@ -43,19 +44,19 @@ impl Costs {
     }
 }
 
-/// What is drawn.
+/// The inputs for a sweep's page.
 pub(crate) struct Picture<'a> {
     pub(crate) tally: &'a Tally,
     /// The summary as the command line prints it.
     pub(crate) words: &'a str,
-    /// Known where the seeds were run, not where reports were added up.
+    /// The per-seed costs. Available if the seeds were run here, but not for merged reports.
     pub(crate) costs: Option<&'a Costs>,
-    /// The pages of failing runs, by seed: names of files beside this one.
+    /// The file names of the pages for failing runs, by seed. They are in the same directory as this page.
     pub(crate) pages: &'a BTreeMap<u64, String>,
 }
 
 impl Picture<'_> {
-    /// The whole page.
+    /// Renders the complete page.
     pub(crate) fn html(&self) -> String {
         let Self { tally, costs, .. } = self;
         let swept = &tally.swept;
@@ -101,7 +102,7 @@ impl Picture<'_> {
     }
 
     fn kind(&self, kind: &str, results: &[&SeedResult]) -> Value {
-        // Those with a page say more.
+        // List the seeds that have their own page first.
         let (with, without): (Vec<_>, Vec<_>) =
             results.iter().partition(|result| self.pages.contains_key(&result.seed));
         let seeds = with.into_iter().chain(without).take(LISTED_MAX);
@@ -111,7 +112,7 @@ impl Picture<'_> {
         json!({"name": kind, "all": results.len(), "seeds": seeds.collect::<Vec<_>>()})
     }
 
-    /// How many seeds broke each promise.
+    /// Returns the number of seeds that violated each property.
     fn properties(&self) -> Vec<Value> {
         let broken = |property: &Property| {
             let kinds = self.tally.kinds();

@@ -1,9 +1,10 @@
-//! What is wrong with a node's storage, for whoever tells people: the log, health checks, metrics, clients.
+//! Storage alarms: the current disk problems of a node, as reported in the log, health checks, metrics and client
+//! errors.
 //!
-//! A notice board. Storage threads pin up what they meet, once each, and take down what has passed; everybody reads it.
-//! Nothing here decides anything: what is refused is refused by the storage itself, and the board says so.
+//! Storage threads raise each alarm once and clear it when the condition ends; any thread may read them. Alarms are
+//! informational only. The storage engine itself decides which operations to reject.
 //!
-//! State: the notices that hold now, at most [`TROUBLES_MAX`], and how many there ever were.
+//! State: the active alarms, at most [`ALARMS_MAX`], and the total number raised.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,27 +13,27 @@ use std::time::SystemTime;
 
 use quorate_console::{error, info, warn};
 
-/// So many are kept; further ones are counted and logged only.
+/// Maximum number of active alarms kept. Further alarms are only counted and logged.
 const TROUBLES_MAX: usize = 64;
 
-/// What kind of trouble it is: what still works, and who can end it.
+/// The kind of alarm, which determines what still works and how the alarm is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TroubleKind {
-    /// Little space is left. Everything works.
+    /// Disk space is low. All operations still work.
     SpaceLow,
-    /// No space is left: writes are refused as `DiskFull`, reads and deletions go on. It ends when space returns.
+    /// The disk is full. Writes are rejected with `DiskFull`; reads and deletes still work. Clears when space is freed.
     DiskFull,
-    /// Data cannot be read: it is refused here and served by the other homes.
+    /// Some data is unreadable. This node rejects requests for it, and the other replicas serve them.
     Damaged,
-    /// The disk failed while something was written: reads go on, writes are refused until a restart.
+    /// A disk write failed. Reads still work; writes are rejected until the node restarts.
     WritingStopped,
 }
 
 impl TroubleKind {
-    /// Every kind, the mildest first.
+    /// All kinds, least severe first.
     pub const ALL: [Self; 4] = [Self::SpaceLow, Self::DiskFull, Self::Damaged, Self::WritingStopped];
 
-    /// Its name, for labels and checks.
+    /// Returns the name used in metric labels and health checks.
     pub fn label(self) -> &'static str {
         match self {
             Self::SpaceLow => "space-low",
@@ -42,28 +43,28 @@ impl TroubleKind {
         }
     }
 
-    /// What it means for those who use the node.
+    /// Describes the impact on clients.
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::SpaceLow => "writes will be refused when the rest is used",
-            Self::DiskFull => "writes are refused, reads and deletions go on",
-            Self::Damaged => "what cannot be read is refused here and served by the other homes",
-            Self::WritingStopped => "reads go on, writes are refused until a restart",
+            Self::SpaceLow => "writes will be rejected when the remaining space is used up",
+            Self::DiskFull => "writes are rejected, reads and deletes still work",
+            Self::Damaged => "requests for the unreadable data fail on this node and are served by the other replicas",
+            Self::WritingStopped => "reads still work, writes are rejected until a restart",
         }
     }
 
-    /// What an operator can do.
+    /// Describes the remedy for an operator.
     pub fn advice(self) -> &'static str {
         match self {
             Self::SpaceLow | Self::DiskFull => "free space or enlarge the disk; no restart is needed",
             Self::Damaged => {
-                "check the disk, then restart this member: what others have copies of comes back by itself"
+                "check the disk, then restart this member: data that has other replicas is rebuilt automatically"
             }
             Self::WritingStopped => "check the disk and how it is mounted, then restart this node",
         }
     }
 
-    /// What the log calls it.
+    /// Returns the log event name.
     fn event(self) -> &'static str {
         match self {
             Self::SpaceLow | Self::DiskFull => "disk.low",
@@ -73,18 +74,18 @@ impl TroubleKind {
     }
 }
 
-/// One thing that is wrong. Its text names the file and the reason once.
+/// One active alarm. Its `Display` text includes the path and the reason once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// What kind.
+    /// The kind of alarm.
     pub kind: TroubleKind,
-    /// The file or directory concerned.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// Where in the file, if that is known.
+    /// The byte offset in the file, if known.
     pub offset: Option<u64>,
-    /// What the system or the check said.
+    /// The error from the operating system or the integrity check.
     pub reason: String,
-    /// Since when, by the wall clock.
+    /// The wall-clock time at which the alarm was raised.
     pub since: SystemTime,
 }
 
@@ -98,7 +99,7 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// The board: cheap to clone, shared by all threads of a node.
+/// The alarms of a node. Cheap to clone, and shared by all of its threads.
 #[derive(Clone, Debug, Default)]
 pub struct Troubles(Arc<Mutex<Board>>);
 
@@ -109,8 +110,10 @@ struct Board {
 }
 
 impl Troubles {
-    /// Notes a trouble and logs it, unless it is known: the same kind at the same path is one trouble, and a disk that has
-    /// stopped all writes says nothing new by failing at other files too. Returns whether it is new.
+    /// Raises and logs an alarm unless it is already active. Returns whether it is new.
+    ///
+    /// Alarms are identified by kind and path. `WritingStopped` applies to the whole disk, so it is raised only once
+    /// for all paths.
     pub fn begin(&self, kind: TroubleKind, path: &Path, offset: Option<u64>, reason: impl Into<String>) -> bool {
         let trouble = Trouble { kind, path: path.to_owned(), offset, reason: reason.into(), since: SystemTime::now() };
         let mut board = self.board();
@@ -130,7 +133,7 @@ impl Troubles {
         true
     }
 
-    /// All troubles of this kind have passed.
+    /// Clears all alarms of this kind.
     pub fn end(&self, kind: TroubleKind) {
         let mut board = self.board();
         let before = board.now.len();
@@ -138,11 +141,11 @@ impl Troubles {
         let ended = before - board.now.len();
         drop(board);
         if ended > 0 {
-            info!(ev = kind.event(), trouble = kind.label(), "it has passed");
+            info!(ev = kind.event(), trouble = kind.label(), "disk alarm cleared");
         }
     }
 
-    /// One trouble has passed, of which nobody will hear again.
+    /// Clears the alarm of this kind for one path.
     pub fn end_at(&self, kind: TroubleKind, path: &Path) {
         let mut board = self.board();
         let before = board.now.len();
@@ -150,29 +153,29 @@ impl Troubles {
         let has_ended = board.now.len() < before;
         drop(board);
         if has_ended {
-            info!(ev = kind.event(), trouble = kind.label(), path = %path.display(), "it has passed");
+            info!(ev = kind.event(), trouble = kind.label(), path = %path.display(), "disk alarm cleared");
         }
     }
 
-    /// What is wrong now, the gravest first.
+    /// Returns the active alarms, most severe first.
     pub fn now(&self) -> Vec<Trouble> {
         let mut now = self.board().now.clone();
         now.sort_by_key(|trouble| std::cmp::Reverse(trouble.kind));
         now
     }
 
-    /// Whether something of this kind is wrong now.
+    /// Returns whether an alarm of this kind is active.
     pub fn has(&self, kind: TroubleKind) -> bool {
         self.board().now.iter().any(|trouble| trouble.kind == kind)
     }
 
-    /// How many troubles there were since the start.
+    /// Returns the number of alarms raised since startup.
     pub fn ever(&self) -> u64 {
         self.board().ever
     }
 
     fn board(&self) -> MutexGuard<'_, Board> {
-        // Every change is whole when the lock goes, also where a panic lets it go.
+        // Poisoning is harmless: every update is complete when the lock is released, even by a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -189,9 +192,12 @@ mod tests {
         assert!(!troubles.begin(TroubleKind::Damaged, table, None, "again"));
         assert!(troubles.begin(TroubleKind::WritingStopped, table, None, "Input/output error"));
         assert!(!troubles.begin(TroubleKind::WritingStopped, Path::new("log"), None, "Input/output error"));
-        assert_eq!(troubles.now()[0].kind, TroubleKind::WritingStopped, "the gravest first");
+        assert_eq!(troubles.now()[0].kind, TroubleKind::WritingStopped, "the most severe alarm comes first");
         let text = troubles.now()[1].to_string();
-        assert!(text.starts_with("tree/tables/7 at byte 4096: its checksum does not fit; what cannot"), "{text}");
+        assert!(
+            text.starts_with("tree/tables/7 at byte 4096: its checksum does not fit; requests for the unreadable data"),
+            "{text}"
+        );
         troubles.end(TroubleKind::Damaged);
         assert!(!troubles.has(TroubleKind::Damaged) && troubles.has(TroubleKind::WritingStopped));
         assert_eq!(troubles.ever(), 2);

@@ -1,7 +1,8 @@
-//! Small files that are whole or not there, for the day when larger ones are not what they were.
+//! Small checksummed files that are replaced atomically, used to detect or repair damage to larger files.
 //!
-//! A letter with a seal. A magic number says what it is, a checksum that nobody has touched it; a file is replaced as a
-//! whole, so a crash leaves the old one or the new one. Whoever finds the seal broken finds no letter.
+//! Each file starts with a magic number that identifies its type, and a checksum of its content. It is replaced by a
+//! rename, so a crash leaves either the old or the new version. A file with a wrong magic number or checksum is treated
+//! as missing.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,10 +11,10 @@ use std::path::Path;
 use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The first bytes of such a file.
+/// The magic number at the start of a file.
 pub type Magic = [u8; 8];
 
-/// What was written last. None where there is nothing, or nothing that can be trusted.
+/// Reads and decodes the file. Returns `None` if it is missing, unreadable or corrupt.
 pub fn read<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Option<T> {
     let bytes = fs::read(path).ok()?;
     let (head, body) = bytes.split_at_checked(magic.len() + 8)?;
@@ -21,10 +22,10 @@ pub fn read<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Option<T> {
     (found == magic && sum == xxh3_64(body).to_le_bytes()).then(|| postcard::from_bytes(body).ok())?
 }
 
-/// Replaces the file, its content durably. Its name is durable with whatever syncs the folder next; until then the old
-/// file is as good.
+/// Atomically replaces the file and syncs its content. The rename becomes durable with the next sync of the directory;
+/// until then, a crash may bring back the old version.
 pub fn replace<T: Serialize>(path: &Path, magic: &Magic, what: &T) -> io::Result<()> {
-    let body = postcard::to_allocvec(what).expect("it is plain data");
+    let body = postcard::to_allocvec(what).expect("serializing plain data cannot fail");
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push("-new");
     let mut file = File::create(&unfinished)?;
@@ -35,7 +36,7 @@ pub fn replace<T: Serialize>(path: &Path, magic: &Magic, what: &T) -> io::Result
     fs::rename(unfinished, path)
 }
 
-/// Makes the names beside `path` durable.
+/// Syncs the directory that contains `path`.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }

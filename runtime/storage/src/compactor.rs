@@ -1,11 +1,13 @@
-//! The thread that tends the tree: flushes, compacts, and reads the tables again to see whether they are still whole.
+//! The compactor thread: flushes memtables, compacts the LSM tree, and scrubs tables for corruption.
 //!
-//! A gardener who never pulls out what he does not understand. A flush that finds no room leaves the memtable where it
-//! is and is asked for again; a compaction that meets damage leaves its inputs in place, and after that there is none,
-//! since merging what is whole around a hole would close it. The scrub reads a little each second, so that damage is
-//! known before anybody needs the row; the library keeps a checksum of every table's whole file and never looks at it.
+//! It never discards data after a failure. A flush that runs out of disk space keeps the memtable and is retried. A
+//! compaction that hits corruption leaves its inputs in place and stops all further compaction, because merging around
+//! a corrupt table would hide the loss.
 //!
-//! State: the tree, and the table that the scrub is reading. What is wrong goes to the board ([`Troubles`]).
+//! The scrub reads a few megabytes per second, so that corruption is found before a read needs the row. The LSM library
+//! stores a whole-file checksum for every table, but never verifies it.
+//!
+//! State: the tree and the scrub's position. Problems are reported as alarms (`Troubles`).
 
 use quorate_core::types::id::LogPosition;
 use std::collections::{BTreeSet, VecDeque};
@@ -26,33 +28,35 @@ use crate::incremental_sync::synced_meanwhile;
 use crate::metadata_backup::Ledger;
 use crate::table_index::{self, Catalogue};
 
-/// What one step of the scrub reads at most, and how many there are each second.
+/// Maximum bytes read per scrub step. `SCRUB_STEPS` steps run each second.
 const SCRUB_BYTES: usize = 1 << 20;
 const SCRUB_STEPS: usize = 8;
-/// The tables are read again so long after they were all read.
+/// Minimum interval between the starts of two scrub passes.
 const SCRUB_PAUSE: Duration = Duration::from_secs(30);
 
-/// What the tree's thread does. Of rows numbered below `expired` nobody needs any that a newer one hides.
+/// A job for the compactor thread. Overwritten rows with a sequence number below `gc_watermark` may be dropped.
 pub(super) enum TreeJob {
-    /// Write what was exchanged; it stands for `cut`, and `own` are the node's own rows then.
+    /// Flushes the rotated memtables, which cover the log up to `position`. `metadata_rows` are the node's own rows at
+    /// that position.
     Flush { cut: LogPosition, own: Vec<(Bytes, Bytes)>, expired: SeqNo },
-    /// One step of compaction.
+    /// Runs one compaction step.
     Compact { expired: SeqNo },
-    /// Write the ledger alone, before there is anything to flush: who this node is must not hang on the log's files alone.
+    /// Writes only the metadata backup, before there is anything to flush, so that the node's identity does not depend
+    /// on the log alone.
     Remember { cut: LogPosition, own: Vec<(Bytes, Bytes)> },
-    /// Read some more of the tables.
+    /// Continues the scrub.
     Scrub,
 }
 
 pub(super) enum TreeEnd {
     Flushed(LogPosition),
-    /// Nothing was written: the same flush can be asked for again.
+    /// Nothing was written, so the same flush can be retried.
     NotFlushed(Fault),
-    /// There was something to compact, so there may be more.
+    /// A compaction ran, so more may be due.
     Compacted,
     NothingToCompact,
     Scrubbed,
-    /// Whether the ledger was written.
+    /// Whether the metadata backup was written.
     Remembered(bool),
 }
 
@@ -60,12 +64,12 @@ pub(super) struct Tender {
     tree: AnyTree,
     folder: PathBuf,
     troubles: Troubles,
-    /// What the tree stands for, and which tables it consists of.
+    /// The table index: the tree's flushed position and its tables.
     catalogue: Option<Catalogue>,
     scrub: Scrub,
 }
 
-/// How far the reading of the tables has come.
+/// The progress of the scrub.
 #[derive(Default)]
 struct Scrub {
     open: Option<Reading>,
@@ -105,7 +109,8 @@ impl Tender {
         }
     }
 
-    /// Writes the exchanged memtables, the ledger first: a tree may be behind its ledger, since the log has the rest.
+    /// Flushes the rotated memtables. The metadata backup is written first: the tree may lag behind it, because the log
+    /// has the rest.
     pub(super) fn flush(&mut self, ledger: Ledger, expired: SeqNo) -> Result<(), Fault> {
         ledger.write(&self.folder)?;
         self.without_leftovers(|tree| tree.flush(&tree.get_flush_lock(), expired).map(drop))?;
@@ -113,16 +118,17 @@ impl Tender {
         Ok(())
     }
 
-    /// Notes which tables there are now. Where that fails, damage to one of them costs more keys than it had.
+    /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
     fn list_tables(&mut self, cut: LogPosition) {
         let Ok(now) = Catalogue::of(&self.tree, cut, self.catalogue.as_ref()) else { return };
         if let Err(error) = now.write(&self.folder) {
-            debug!("the list of tables cannot be written: {error}");
+            debug!("could not write the table index: {error}");
         }
         self.catalogue = Some(now);
     }
 
-    /// Whether a table of this tree is damaged. What an earlier one has lost is refused row by row and hides nothing.
+    /// Returns whether a table of this tree is corrupt. Losses from an earlier tree do not count: reads of those rows
+    /// are rejected individually, so compaction cannot hide them.
     fn is_damaged(&self) -> bool {
         let is_here =
             |trouble: &Trouble| trouble.kind == TroubleKind::Damaged && trouble.path.starts_with(&self.folder);
@@ -145,7 +151,7 @@ impl Tender {
             Err(fault) => {
                 match fault.kind {
                     FaultKind::Passing => {
-                        let reason = format!("its tables could not be compacted: {fault}");
+                        let reason = format!("compaction failed: {fault}");
                         self.troubles.begin(TroubleKind::SpaceLow, &self.folder, None, reason);
                     }
                     FaultKind::Damaged | FaultKind::Refused => self.find_damage(&self.tables(), &fault),
@@ -155,20 +161,20 @@ impl Tender {
         }
     }
 
-    /// Does something that writes tables. The library leaves behind what it had written of them when it fails, and on a
-    /// full disk that would take the room that comes free.
+    /// Runs an operation that writes tables, and deletes its partial output if it fails. The library leaves those files
+    /// behind, and on a full disk they would use up any space that becomes free.
     fn without_leftovers(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), Fault> {
         let next = || fenced(|| Ok(self.tree.get_next_table_id()));
         let first = next()?;
         let tables = (first + 1..).map(|table| table_path(&self.folder, table));
         fenced(|| synced_meanwhile(tables, || write(&self.tree))).inspect_err(|_| {
             let Ok(version) = fenced(|| Ok(self.tree.current_version().id())) else { return };
-            // Where the failure came after the new version had its name, the next start needs what was written.
+            // If the new version was already made current when the failure occurred, the next start needs these tables.
             let is_old =
                 fs::read(self.folder.join("current")).is_ok_and(|named| named.starts_with(&version.to_le_bytes()));
             for table in first..next().unwrap_or(first) {
                 if is_old {
-                    // Not there, or it stays until the next start removes it.
+                    // Ignore errors: the file does not exist, or the next start removes it.
                     let _ = fs::remove_file(table_path(&self.folder, table));
                 }
             }
@@ -179,12 +185,12 @@ impl Tender {
         fenced(|| Ok(self.tree.current_version().iter_tables().map(|table| table.id()).collect())).unwrap_or_default()
     }
 
-    /// Something could not be read: names the tables that are not what was written.
+    /// After a read failure, raises an alarm for each of `tables` that is corrupt.
     fn find_damage(&self, tables: &[TableId], fault: &Fault) {
         name_damage(&self.tree, &self.folder, tables, fault, &self.troubles);
     }
 
-    /// One step of the scrub.
+    /// Runs one scrub step.
     fn read_on(&mut self) {
         if self.scrub.open.is_none() {
             if self.scrub.waiting.is_empty() {
@@ -223,19 +229,19 @@ impl Tender {
     }
 }
 
-/// Where a table stands.
+/// Returns the path of a table file.
 pub(super) fn table_path(folder: &Path, table: TableId) -> PathBuf {
     folder.join("tables").join(table.to_string())
 }
 
-/// The checksum of a whole file.
+/// Computes the checksum of a whole file.
 pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
     let (mut file, mut sum) = (File::open(path)?, Xxh3::new());
     while !read_some(&mut file, &mut sum, SCRUB_BYTES)? {}
     Ok(sum.digest128())
 }
 
-/// Reads a piece of a file into a checksum. True at its end.
+/// Feeds the next `bytes` of a file into a checksum. Returns true at end of file.
 fn read_some(file: &mut File, sum: &mut Xxh3, bytes: usize) -> io::Result<bool> {
     let mut buffer = vec![0; bytes.min(1 << 20)];
     for _ in 0..bytes.div_ceil(buffer.len()) {
@@ -247,8 +253,8 @@ fn read_some(file: &mut File, sum: &mut Xxh3, bytes: usize) -> io::Result<bool> 
     Ok(false)
 }
 
-/// What is wrong with a table whose file was read to this end. A table that was merged into others meanwhile is nobody's
-/// concern any more, and a file that cannot be opened just now is not known to be damaged.
+/// Returns why a table is corrupt, given the result of checksumming its file. Returns `None` if it is intact, has since
+/// been compacted away, or failed only with a transient error.
 fn damage_of(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<String> {
     let checksum = |tree: &AnyTree| {
         tree.current_version().iter_tables().find(|found| found.id() == table).map(|found| found.checksum())
@@ -256,7 +262,7 @@ fn damage_of(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<S
     let written = fenced(|| Ok(checksum(tree))).ok()??;
     match read {
         Ok(sum) if sum == written.into_u128() => None,
-        Ok(_) => Some("its checksum does not fit: it is not what was written".to_owned()),
+        Ok(_) => Some("checksum mismatch: the file has changed since it was written".to_owned()),
         Err(error) => {
             let fault = Fault::from(error);
             (fault.kind != FaultKind::Passing).then_some(fault.reason)
@@ -264,14 +270,14 @@ fn damage_of(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<S
     }
 }
 
-/// A table is not what was written: people hear of it, and the next start will.
+/// Raises an alarm for a corrupt table, and marks the tree as suspect for the next start.
 fn tell(folder: &Path, table: TableId, reason: String, troubles: &Troubles) {
     troubles.begin(TroubleKind::Damaged, &table_path(folder, table), None, reason);
     table_index::suspect(folder);
 }
 
-/// Reads these tables whole and names those that are damaged; if none is, what failed is named by the tree's folder.
-/// Tables that are known to be damaged explain the fault without another look.
+/// Checksums `tables` and raises an alarm for each corrupt one. If none is corrupt, reports `fault` against the tree's
+/// directory. Does nothing if an existing alarm already explains the fault.
 pub(super) fn name_damage(tree: &AnyTree, folder: &Path, tables: &[TableId], fault: &Fault, troubles: &Troubles) {
     let known: BTreeSet<PathBuf> = troubles.now().into_iter().map(|trouble| trouble.path).collect();
     if known.contains(folder) || tables.iter().any(|table| known.contains(&table_path(folder, *table))) {
@@ -295,7 +301,7 @@ mod tests {
     use super::*;
     use crate::lsm::{LsmOptions, library};
 
-    /// Whoever syncs tables while they are written has to find them.
+    /// Incremental sync relies on predicting the names of new table files.
     #[test]
     fn the_next_table_has_the_next_number() {
         let folder = tempfile::tempdir().unwrap();
@@ -303,7 +309,7 @@ mod tests {
             LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
         let tree = library(folder.path(), &options).open().unwrap();
         tree.insert("key", "value", 1);
-        tree.rotate_memtable().expect("there is something in it");
+        tree.rotate_memtable().expect("the memtable is not empty");
         let first = tree.get_next_table_id();
         tree.flush(&tree.get_flush_lock(), 0).unwrap();
         assert!(table_path(folder.path(), first + 1).is_file());

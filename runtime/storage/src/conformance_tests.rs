@@ -1,4 +1,4 @@
-//! The stores of the runtime tell the story that every store tells, on real files.
+//! Runs the core's store conformance suite against the runtime's storage engines, on real files.
 
 #[path = "../../../core/tests/store/conformance.rs"]
 mod conformance;
@@ -30,13 +30,13 @@ impl Subject for MemoryStore {
     }
 }
 
-/// A disk store in a folder of its own.
+/// A disk store in its own temporary directory.
 struct OnFiles {
     folder: TempDir,
-    /// Absent only while it is opened again.
+    /// `None` only while the store is being reopened.
     store: Option<DiskStore<FileDisk>>,
     open: usize,
-    /// Of the processes before.
+    /// Flushes before the last simulated restart.
     flushes: u64,
 }
 
@@ -91,14 +91,14 @@ impl Subject for OnFiles {
         while ended.len() < self.open {
             self.store().commit(false, &mut ended).unwrap();
             self.store().collect(&mut ended).unwrap();
-            assert!(Instant::now() < until, "{} of {} ended", ended.len(), self.open);
+            assert!(Instant::now() < until, "only {} of {} operations completed", ended.len(), self.open);
             std::thread::sleep(Duration::from_micros(50));
         }
         self.open = 0;
         ended.into_iter().map(|(token, outcome)| (token.number, outcome)).collect()
     }
 
-    /// The process goes, with or without a batch on its way; its files stay as they are.
+    /// Simulates a process crash, with or without a batch in flight. The files are left as they are.
     fn crash(&mut self, chance: u64) -> bool {
         if chance.is_multiple_of(2) {
             self.store().commit(false, &mut Vec::new()).unwrap();
@@ -142,5 +142,9 @@ fn a_large_partition_in_memory_is_scanned_while_writes_go_on() {
 fn a_large_partition_on_files_is_scanned_while_writes_go_on() {
     let mut subject = scan_while_writes_go_on(OnFiles::new(), 100_000);
     subject.crash(0);
-    assert!(subject.flushes > 20, "rows came from tables as well as from memory: {} flushes", subject.flushes);
+    assert!(
+        subject.flushes > 20,
+        "the scan must read from tables as well as from memory, but there were {} flushes",
+        subject.flushes
+    );
 }

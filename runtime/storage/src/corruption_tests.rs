@@ -1,5 +1,5 @@
-//! Whatever happens to the tree's files: nothing wrong is shown, nothing that is lost is taken for absent, and the store
-//! comes up each time.
+//! Corruption tests for the LSM tree's files. Whatever happens to them, the store must start, never return a wrong
+//! value, and never report a lost key as absent.
 
 use crate::alarms::TroubleKind;
 use crate::tests::{Rig, merge, row};
@@ -17,28 +17,28 @@ use std::time::{Duration, Instant};
 
 const KEYS: u64 = 100;
 
-/// Something that a disk, a cleaner or a restore script does to a tree.
+/// A corruption that a failing disk, a cleanup job or a restore script could cause.
 type Harm = fn(&Path);
 
 const HARMS: [(&str, Harm); 12] = [
     ("a flipped byte in a table", |tree| flip(&table(tree), 1, 3)),
     ("a flipped byte at the end of a table", |tree| flip(&table(tree), 99, 100)),
-    ("a table cut short", |tree| cut(&table(tree))),
+    ("a truncated table", |tree| cut(&table(tree))),
     ("an empty table", |tree| fs::write(table(tree), []).unwrap()),
     ("a missing table", |tree| fs::remove_file(table(tree)).unwrap()),
     ("a flipped byte in the list of tables", |tree| flip(&list(tree), 1, 2)),
     ("a missing list of tables", |tree| fs::remove_file(list(tree)).unwrap()),
-    ("a flipped byte in the name of the list", |tree| flip(&tree.join("current"), 0, 1)),
-    ("no name of the list", |tree| fs::remove_file(tree.join("current")).unwrap()),
+    ("a flipped byte in the `current` file", |tree| flip(&tree.join("current"), 0, 1)),
+    ("a missing `current` file", |tree| fs::remove_file(tree.join("current")).unwrap()),
     ("no tables at all", |tree| fs::remove_dir_all(tree.join("tables")).unwrap()),
     ("no tree", |tree| fs::remove_dir_all(tree).unwrap()),
-    ("a file where the tree was", |tree| {
+    ("a file in place of the tree directory", |tree| {
         fs::remove_dir_all(tree).unwrap();
         fs::write(tree, "x").unwrap();
     }),
 ];
 
-/// The largest table.
+/// Returns the path of the largest table.
 fn table(tree: &Path) -> PathBuf {
     let tables = fs::read_dir(tree.join("tables")).unwrap().map(|entry| entry.unwrap().path());
     tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
@@ -61,7 +61,7 @@ fn cut(path: &Path) {
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
 }
 
-/// Writes so many rounds of all keys, and a fact of the node's own, and closes in order.
+/// Writes one of the node's own facts and `rounds` versions of every key, then shuts down cleanly.
 fn fill(folder: &Path, rounds: u64) {
     let (mut rig, _) = Rig::open(folder);
     rig.submit(StoreOp::step(Step::Fact(Box::new(Fact::Boot(Boot(7))))));
@@ -73,7 +73,8 @@ fn fill(folder: &Path, rounds: u64) {
     rig.store.flush_all().unwrap();
 }
 
-/// Opens it and reads every key: how many are right, and how many refused. There is no third.
+/// Opens the store and reads every key, asserting that each is either correct or reported as corrupt. Returns the store
+/// and the number of corrupt keys.
 fn read_all(folder: &Path, rounds: u64, harm: &str) -> (Rig, u64) {
     let (mut rig, _) = Rig::open(folder);
     let mut refused = 0;
@@ -84,11 +85,14 @@ fn read_all(folder: &Path, rounds: u64, harm: &str) -> (Rig, u64) {
                 assert_eq!(ticks, rounds * KEYS + name, "{harm}: key {name}");
             }
             Some(StoreOutcome::Failed { error: StoreError::Corrupt }) => refused += 1,
-            other => panic!("{harm}: key {name} ends as {other:?}"),
+            other => panic!("{harm}: unexpected outcome for key {name}: {other:?}"),
         }
     }
     let boot = rig.submit(StoreOp::Read { row: Fact::Boot(Boot(0)).row() });
-    assert!(matches!(boot, Some(StoreOutcome::Found { value: Some(_) })), "{harm}: the node knows itself: {boot:?}");
+    assert!(
+        matches!(boot, Some(StoreOutcome::Found { value: Some(_) })),
+        "{harm}: the node's own metadata survives: {boot:?}"
+    );
     (rig, refused)
 }
 
@@ -99,8 +103,11 @@ fn a_damaged_tree_is_made_anew_from_a_log_that_has_everything() {
         fill(folder.path(), 3);
         inflict(&folder.path().join("tree"));
         let (rig, refused) = read_all(folder.path(), 3, harm);
-        // What the library opens it reads as far as it is whole.
-        assert!(refused == 0 || rig.troubles.has(TroubleKind::Damaged), "{harm}: {refused} refused without a word");
+        // If the library can open the tree, it is not rebuilt, and reads fail only where it is corrupt.
+        assert!(
+            refused == 0 || rig.troubles.has(TroubleKind::Damaged),
+            "{harm}: {refused} reads failed without an alarm"
+        );
         drop(rig);
         read_all(folder.path(), 3, harm);
     }
@@ -114,22 +121,25 @@ fn what_a_damaged_tree_has_lost_is_refused_and_told_and_the_store_goes_on() {
         inflict(&folder.path().join("tree"));
         for start in 1..=2 {
             let (mut rig, refused) = read_all(folder.path(), 60, harm);
-            // Where the tree could still be opened, only what stands at the harm is refused.
+            // If the tree could still be opened, only the keys in the corrupt part fail.
             let is_new = folder.path().join("tree.damaged").exists();
-            assert_eq!(refused == KEYS, is_new || harm == "no tree", "{harm}, start {start}: {refused} refused");
+            assert_eq!(refused == KEYS, is_new || harm == "no tree", "{harm}, start {start}: {refused} reads failed");
             let until = Instant::now() + Duration::from_secs(60);
             while !rig.troubles.has(TroubleKind::Damaged) {
                 rig.store.collect(&mut Vec::new()).unwrap();
-                assert!(Instant::now() < until, "{harm}, start {start}: nobody is told");
+                assert!(Instant::now() < until, "{harm}, start {start}: no alarm was raised");
             }
-            // A write over what is unknown is no write.
+            // A write to a key whose current value is lost must fail.
             for name in (0..KEYS).step_by(30) {
                 let is_lost = matches!(rig.submit(StoreOp::Read { row: row(name) }), Some(StoreOutcome::Failed { .. }));
                 let record = Record::stamped(Version::ABSENT, Content::Tombstone);
                 assert_eq!(rig.submit(merge(name, record)), None);
                 let mut ended = Vec::new();
                 while ended.is_empty() {
-                    assert!(Instant::now() < until + Duration::from_secs(60), "{harm}: key {name}: no end");
+                    assert!(
+                        Instant::now() < until + Duration::from_secs(60),
+                        "{harm}: the write of key {name} never completed"
+                    );
                     rig.store.commit(true, &mut ended).unwrap();
                     rig.store.collect(&mut ended).unwrap();
                 }
@@ -149,12 +159,12 @@ fn damage_under_a_running_store_is_found_before_anybody_asks_and_ends_nothing() 
     let until = Instant::now() + Duration::from_secs(90);
     while !rig.troubles.has(TroubleKind::Damaged) {
         rig.store.collect(&mut Vec::new()).unwrap();
-        assert!(Instant::now() < until, "the tables are read again and again");
+        assert!(Instant::now() < until, "the scrubber finds the corruption");
         std::thread::sleep(Duration::from_millis(10));
     }
     let told = rig.troubles.now()[0].to_string();
     assert!(told.contains("tree/tables/") && told.contains("its checksum does not fit"), "{told}");
-    // Flushes and what would be compactions go on around it.
+    // Flushes and compactions continue despite the corrupt table.
     for round in 61..=90u64 {
         (1_000..1_000 + KEYS).for_each(|name| rig.put(name, round * KEYS + name));
         rig.wait_for(KEYS as usize);
@@ -171,12 +181,12 @@ fn files_that_are_not_the_trees_are_set_aside() {
     fs::create_dir(tree.join("tables/999999")).unwrap();
     fs::write(tree.join("version"), "x").unwrap();
     fs::copy(table(&tree), tree.join("tables/888888")).unwrap();
-    let (_, refused) = read_all(folder.path(), 60, "strangers");
+    let (_, refused) = read_all(folder.path(), 60, "foreign files");
     assert_eq!(refused, 0);
     assert_eq!(fs::read_dir(folder.path().join("tree.strangers")).unwrap().count(), 4);
 }
 
-/// A key of another partition than the rest.
+/// Returns a row in a different partition from the other test keys.
 fn elsewhere(name: u64) -> Row {
     RowRange::data(GroupId(0), PartitionId(9)).row(format!("there{name}").into())
 }
@@ -185,9 +195,9 @@ fn elsewhere(name: u64) -> Row {
 fn a_lost_table_takes_its_own_keys_away_and_no_others() {
     let harms: [(&str, Harm); 4] = [
         ("missing", |table| fs::remove_file(table).unwrap()),
-        ("cut short", cut),
+        ("truncated", cut),
         ("empty", |table| fs::write(table, []).unwrap()),
-        ("of something else", |table| fs::write(table, vec![7; 9_000]).unwrap()),
+        ("overwritten with garbage", |table| fs::write(table, vec![7; 9_000]).unwrap()),
     ];
     for (harm, inflict) in harms {
         let folder = tempfile::tempdir().unwrap();
@@ -209,20 +219,20 @@ fn a_lost_table_takes_its_own_keys_away_and_no_others() {
         inflict(&tables.max_by_key(number).unwrap());
         for start in 1..=3 {
             let (mut rig, refused) = read_all(folder.path(), 60, harm);
-            assert_eq!(refused, 0, "{harm}, start {start}: the other partition is whole");
-            assert_eq!(rig.store.keys(), KEYS, "{harm}, start {start}: what is lost is not counted");
+            assert_eq!(refused, 0, "{harm}, start {start}: the other partition is intact");
+            assert_eq!(rig.store.keys(), KEYS, "{harm}, start {start}: lost keys are not counted");
             let told = rig.troubles.now()[0].to_string();
             assert!(told.contains("tree.damaged/tables/") && told.contains("keys of partition 9 is lost"), "{told}");
             for name in 0..20 {
                 let read = rig.submit(StoreOp::Read { row: elsewhere(name) });
                 assert_eq!(read, Some(StoreOutcome::Failed { error: StoreError::Corrupt }), "{harm}, start {start}");
             }
-            // Neither is anything written over what is not known, and around it life goes on, compaction included.
+            // Writes to lost keys fail too, while other writes and compaction continue.
             assert_eq!(rig.submit(merge(3, 1_000)), None);
             let mut ended = Vec::new();
             let until = Instant::now() + Duration::from_secs(60);
             while ended.is_empty() {
-                assert!(Instant::now() < until, "{harm}: it must end");
+                assert!(Instant::now() < until, "{harm}: the write never completed");
                 rig.store.commit(true, &mut ended).unwrap();
                 rig.store.collect(&mut ended).unwrap();
             }
@@ -234,12 +244,12 @@ fn a_lost_table_takes_its_own_keys_away_and_no_others() {
     }
 }
 
-/// A note for another home, of the partition that [`elsewhere`] is about.
+/// Returns a key-only hint in the partition of [`elsewhere`].
 fn note(name: u64) -> Row {
     RowRange { kind: RowKind::Missed, group: GroupId(0), partition: PartitionId(9) }.row(format!("note{name}").into())
 }
 
-/// Everything waits for its end.
+/// Applies `steps` and waits until all have completed.
 fn apply(rig: &mut Rig, steps: impl IntoIterator<Item = Step>) {
     let count = steps.into_iter().map(|step| assert_eq!(rig.submit(StoreOp::step(step)), None)).count();
     rig.wait_for(count);
@@ -257,7 +267,7 @@ fn a_loss_is_refused_until_it_is_written_off_and_then_filled_again() {
     fill(folder.path(), 60);
     let record = Record::stamped(Version { hlc: Hlc::from_ticks(7).unwrap(), ..Version::ABSENT }, Content::Tombstone);
     {
-        // Another table, with rows on both sides of the node's own.
+        // Create another table, with rows that sort both before and after the node's own.
         let (mut rig, _) = Rig::open(folder.path());
         let bytes = || Bytes::from_static(b"who");
         apply(
@@ -276,10 +286,10 @@ fn a_loss_is_refused_until_it_is_written_off_and_then_filled_again() {
         assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost.clone()));
         apply(&mut rig, [off(vec![(GroupId(0), PartitionId(8))], false)]);
         assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (lost.clone(), lost));
-        // What comes behind it in the same batch finds what is left.
+        // A later step in the same batch sees the effect of the write-off.
         apply(&mut rig, [off(vec![(GroupId(0), PartitionId(9))], false), Step::Merge { row: elsewhere(2), record }]);
         assert_eq!((read(&mut rig, elsewhere(1)), read(&mut rig, note(1))), (absent.clone(), absent));
-        assert!(rig.troubles.has(TroubleKind::Damaged), "others may still be lost");
+        assert!(rig.troubles.has(TroubleKind::Damaged), "the alarm stays while other partitions may still be lost");
     }
     for start in 1..=2 {
         let (mut rig, _) = Rig::open(folder.path());
@@ -287,10 +297,10 @@ fn a_loss_is_refused_until_it_is_written_off_and_then_filled_again() {
         assert!(matches!(found, Some(StoreOutcome::Found { value: Some(_) })), "start {start}: {found:?}");
         assert_eq!(rig.troubles.has(TroubleKind::Damaged), start == 1);
         apply(&mut rig, [off(vec![], true)]);
-        assert!(!rig.troubles.has(TroubleKind::Damaged), "nothing is lost any more");
+        assert!(!rig.troubles.has(TroubleKind::Damaged), "the alarm clears once all losses are written off");
         rig.store.flush_all().unwrap();
     }
-    assert_eq!(read_all(folder.path(), 60, "a table is gone").1, 0, "and nothing else ever was");
+    assert_eq!(read_all(folder.path(), 60, "a missing table").1, 0, "no other key was lost");
 }
 
 #[test]
@@ -309,17 +319,17 @@ fn a_table_that_is_damaged_inside_is_given_up_at_the_next_start_where_others_hav
         }
         fill(folder.path(), 60);
         flip(&table(&folder.path().join("tree")), 1, 3);
-        // Whoever meets the damage notes it; until the next start everything around it is served.
+        // The corruption is recorded when it is found. Until the next start, all unaffected keys are served.
         let (mut rig, refused) = read_all(folder.path(), 60, "a flipped byte");
-        assert!(refused < KEYS, "{refused} refused");
+        assert!(refused < KEYS, "{refused} reads failed");
         let until = Instant::now() + Duration::from_secs(60);
         while !rig.troubles.has(TroubleKind::Damaged) {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "the tables are read again and again");
+            assert!(Instant::now() < until, "the scrubber finds the corruption");
         }
         drop(rig);
-        let (_, refused) = read_all(folder.path(), 60, "a flipped byte, once more");
+        let (_, refused) = read_all(folder.path(), 60, "a flipped byte, after a restart");
         let is_given_up = folder.path().join("tree.damaged").exists();
-        assert_eq!((is_given_up, refused == KEYS), (n > 1, n > 1), "{n} copies: {refused} refused");
+        assert_eq!((is_given_up, refused == KEYS), (n > 1, n > 1), "{n} replicas: {refused} reads failed");
     }
 }

@@ -1,21 +1,23 @@
-//! A directory of segment files: the disk of a real node.
+//! File-backed [`Disk`] for the write-ahead log: a directory of segment files.
 //!
-//! A segment is the file `SEQUENCE-SALT-SIZE.wal` (hexadecimal), readable by its owner only. It is made under the name
-//! `.new`, filled with zeros, synced, renamed, and the directory synced: so a file that is listed is whole, and a sync
-//! of what is written later has no file size and no block map to carry. Written zeros, not merely reserved space:
-//! reserved blocks are marked as unwritten, and clearing that mark is metadata again.
+//! Each segment is a file named `SEQUENCE-SALT-SIZE.wal` (hexadecimal), readable only by its owner. It is created with
+//! the extension `.new`, filled with zeros, synced and renamed, and then the directory is synced. A listed segment is
+//! therefore always complete, and later syncs need not update the file size or block map. The zeros are actually
+//! written because preallocated blocks are flagged as unwritten, and clearing that flag is another metadata update.
 //!
-//! Writes go out in one `writev` where values are large; small chunks are gathered in one buffer first, since copying
-//! a few hundred bytes is cheaper than one more entry for the kernel to walk. Short writes and interrupts are
-//! continued. The first error of anything is kept whole for the operator ([`FileDisk::last_failure`]).
+//! Large values are written in place with one `writev`. Small chunks are first gathered into one buffer, because
+//! copying a few hundred bytes is cheaper than another `iovec` entry. Short and interrupted writes are continued. The
+//! full I/O error is kept for the operator ([`FileDisk::last_failure`]).
 //!
-//! What is synced is there: a sync counts only if the file still has its name, so nothing is acknowledged into a
-//! directory that was deleted, moved or exchanged under a running node.
+//! A sync succeeds only if the file is still at its path, so no write is acknowledged into a directory that was
+//! deleted, moved or replaced while the node was running.
 //!
-//! Which segment is the newest is noted beside them (`newest`): a log that lost its end would look whole.
+//! The number of the newest segment is recorded in the file `NEWEST`. Without it, a log that lost its last segment
+//! would look complete.
 //!
-//! State: one open file, the segment used last. One process at a time: the directory itself is locked, however it is
-//! reached and whatever was deleted in it. Several threads may each have a handle ([`FileDisk::another`]).
+//! State: one open file, for the most recently used segment. Only one process may use the directory: the lock is on the
+//! directory itself, so it holds under any path and even if files in it are deleted. Each thread may have its own
+//! handle ([`FileDisk::clone_handle`]).
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -31,53 +33,54 @@ use crate::last_segment::Newest;
 
 /// Chunks up to this length are gathered in one buffer before they are written.
 const GATHER_BYTES_MAX: usize = 2_048;
-/// Zeros are written in pieces of this size, and each is synced: as long as the disk takes one, the log cannot be.
+/// Chunk size for zero-filling a segment. Each chunk is synced separately, because log writes stall while the disk is
+/// flushing one.
 const ZERO_BYTES: usize = 1 << 20;
 
-/// Keeps other processes out of a directory while it lives.
+/// An exclusive lock on a directory, held until dropped.
 ///
-/// Two locks: the directory's own, which holds whatever happens to the files in it, and that of the file `LOCK`, which
-/// says who holds it.
+/// It consists of two locks. The lock on the directory itself holds regardless of what happens to the files in it. The
+/// lock file `LOCK` identifies the holder.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    /// The locks go when these are closed, also when the process is killed.
+    /// The locks are released when these files are closed, including when the process is killed.
     _file: File,
     _directory: File,
 }
 
-/// Why a directory cannot be used.
+/// The reason why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process works in it. Nothing was touched.
+    /// Another process is using the directory. Nothing was modified.
     #[error("{} is in use by another process ({holder}); stop it, or choose another data directory", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
-        /// What the other process wrote into the lock file.
+        /// The contents of the lock file, which identify the other process.
         holder: String,
     },
-    /// The file system refused something.
+    /// A file system operation failed.
     #[error("cannot {operation} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What the file system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The newest part of the log is gone, and nobody else knows what it held.
-    #[error("the log in {} has lost its newest segment, number {number}, and acknowledged state with it: put the file back, \
-             or replace this member", path.display())]
+    /// The newest log segment is missing, and its contents are unknown.
+    #[error("the log in {} is missing its newest segment (number {number}), which held acknowledged state; restore the \
+         file, or replace this member", path.display())]
     NewestMissing {
         /// The directory.
         path: PathBuf,
-        /// Which segment.
+        /// The sequence number of the missing segment.
         number: u64,
     },
-    /// It was deleted, moved or exchanged while this process worked in it.
-    #[error("{} is no longer the directory that this process works in: it was deleted, moved or exchanged. Put the \
-             right one in its place, then start again", path.display())]
+    /// The directory was deleted, moved or replaced while this process was using it.
+    #[error("{} was deleted, moved or replaced while this process was using it. Restore the original directory, then \
+         restart the node", path.display())]
     Exchanged {
         /// The directory.
         path: PathBuf,
@@ -85,26 +88,27 @@ pub enum DirectoryError {
 }
 
 impl DirectoryError {
-    /// Whether something that was acknowledged is gone from it.
+    /// Returns whether the error means that acknowledged data was lost.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::NewestMissing { .. })
     }
 
-    /// Whether it will work again once there is room on the disk, or a file to spare.
+    /// Returns whether the error is transient: a retry will succeed once disk space, memory or a file descriptor is
+    /// available.
     pub fn is_for_want_of_room(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_passing(source))
     }
 }
 
-/// Knows directories again. The files in them may change; the directories themselves are to stay.
+/// Detects when a directory is deleted, moved or replaced. Changes to the files inside it are allowed.
 #[derive(Debug, Default)]
 pub struct Claim(Vec<(PathBuf, File)>);
 
 impl Claim {
-    /// Adds a directory as it is now.
+    /// Records the current identity of the directory at `path`.
     ///
     /// # Errors
-    /// It cannot be opened.
+    /// Fails if the directory cannot be opened.
     pub fn add(&mut self, path: &Path) -> Result<(), DirectoryError> {
         let opened = File::open(path);
         let file = opened.map_err(|source| DirectoryError::Io { operation: "open", path: path.to_owned(), source })?;
@@ -112,20 +116,22 @@ impl Claim {
         Ok(())
     }
 
-    /// Whether each path still leads where it did.
+    /// Checks that each path still refers to the same directory.
     ///
     /// # Errors
-    /// [`DirectoryError::Exchanged`]: whoever looks there will not find what is written here.
+    /// Returns [`DirectoryError::Exchanged`] if one does not: data written by this process would not be found at that
+    /// path.
     pub fn check(&self) -> Result<(), DirectoryError> {
         let exchanged = self.0.iter().find(|(path, file)| !is_at(file, path));
         exchanged.map_or(Ok(()), |(path, _)| Err(DirectoryError::Exchanged { path: path.clone() }))
     }
 }
 
-/// Whether this path leads to this open file. Where nobody can tell just now, it does.
+/// Returns whether `path` refers to the open `file`. Returns `true` if that cannot be determined right now.
 fn is_at(file: &File, path: &Path) -> bool {
-    // Whoever is told when a file was changed makes Linux (6.13 and later) note the next change to the nanosecond: each write
-    // of the log would go through the journal, and a commit take half as long again. So nothing but the numbers is asked for.
+    // Request only the device and inode numbers. On Linux 6.13 and later, querying a file's timestamps makes the kernel
+    // record the next change with nanosecond precision. Every log write would then go through the journal, which makes
+    // commits 50% slower.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
@@ -147,16 +153,17 @@ fn is_at(file: &File, path: &Path) -> bool {
     }
 }
 
-/// Whether an error says only that space, files or memory are used up: nothing was done, and it will work again.
+/// Returns whether an error only means that disk space, file descriptors or memory ran out. Nothing was modified, and a
+/// later retry can succeed.
 pub fn is_passing(error: &io::Error) -> bool {
-    // Too many open files, of this process or of the system, and no memory: these have no names in `ErrorKind`.
+    // `EMFILE`, `ENFILE` and `ENOMEM`, matched by their raw error numbers instead of by `ErrorKind`.
     const USED_UP: [i32; 3] = [24, 23, 12];
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
         || error.raw_os_error().is_some_and(|number| USED_UP.contains(&number))
 }
 
 impl DirectoryLock {
-    /// Locks a directory by the file `LOCK` in it, or says who holds it.
+    /// Locks a directory and its `LOCK` file. If the directory is already locked, the error identifies the holder.
     pub fn acquire(directory: &Path) -> Result<Self, DirectoryError> {
         let path = directory.join("LOCK");
         let failed = |operation, source| DirectoryError::Io { operation, path: path.clone(), source };
@@ -170,7 +177,7 @@ impl DirectoryLock {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
-                    // Only a courtesy: whoever holds the lock, it is held.
+                    // The holder's name only improves the message, so a read error is ignored.
                     let _ = (&file).take(64).read_to_string(&mut holder);
                     let holder = holder.trim().to_owned();
                     return Err(DirectoryError::InUse { path: directory.to_owned(), holder });
@@ -180,28 +187,28 @@ impl DirectoryLock {
         }
         let note = format!("process {}\n", std::process::id());
         match file.set_len(0).and_then(|()| file.write_all(note.as_bytes())) {
-            // A full disk keeps nobody from reading; the note only helps whoever finds the lock held.
+            // A full disk must not prevent reads, and the holder's name is only informational.
             Err(error) if !is_passing(&error) => return Err(failed("write", error)),
             _ => {}
         }
         Ok(Self { _file: file, _directory: itself })
     }
 
-    /// Whether a process holds the lock of a directory. Creates and writes nothing.
+    /// Returns whether any process holds the directory's lock. Does not create or write any file.
     pub fn is_held(directory: &Path) -> bool {
         let file = File::open(directory.join("LOCK"));
         file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 }
 
-/// What went wrong on the disk, in full.
+/// The details of a failed disk operation.
 #[derive(Debug)]
 pub struct Failure {
-    /// What was tried.
+    /// The operation that failed.
     pub operation: &'static str,
-    /// On which file.
+    /// The affected file.
     pub path: PathBuf,
-    /// What the file system said.
+    /// The underlying I/O error.
     pub error: io::Error,
 }
 
@@ -211,7 +218,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The segments of one log, as files in a directory.
+/// The segments of one log, stored as files in a directory.
 #[derive(Debug)]
 pub struct FileDisk {
     directory: Arc<Directory>,
@@ -223,7 +230,7 @@ pub struct FileDisk {
 #[derive(Debug)]
 struct Directory {
     path: PathBuf,
-    /// To sync names with.
+    /// The open directory, used to make renames durable.
     handle: File,
     _lock: DirectoryLock,
     newest: Newest,
@@ -231,31 +238,30 @@ struct Directory {
 }
 
 impl FileDisk {
-    /// Opens a directory, making it if need be, and locks it. Segments that were being made when a process died are
-    /// removed.
+    /// Opens and locks a directory, creating it if necessary. Removes incomplete segments left by a crash.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
         Self::open_telling(path, &Troubles::default())
     }
 
-    /// As [`Self::open`]; a disk that fails is told on this board.
+    /// Like [`Self::open`], but raises disk failures as alarms on `alarms`.
     ///
     /// # Errors
-    /// As there.
+    /// The same as for [`Self::open`].
     pub fn open_telling(path: &Path, troubles: &Troubles) -> Result<Self, DirectoryError> {
         let failed = |operation, source| DirectoryError::Io { operation, path: path.to_owned(), source };
-        make_directory(path).map_err(|error| failed("make", error))?;
+        make_directory(path).map_err(|error| failed("create", error))?;
         let lock = DirectoryLock::acquire(path)?;
         for entry in fs::read_dir(path).map_err(|error| failed("list", error))? {
             let entry = entry.map_err(|error| failed("list", error))?.path();
             if entry.extension().is_some_and(|extension| extension == "new") {
-                fs::remove_file(&entry).map_err(|error| failed("tidy", error))?;
+                fs::remove_file(&entry).map_err(|error| failed("clean up", error))?;
             }
         }
         let handle = File::open(path).map_err(|error| failed("open", error))?;
         let (newest, troubles) = (Newest::read(path), troubles.clone());
         let directory = Directory { path: path.to_owned(), handle, _lock: lock, newest, troubles };
         let mut disk = Self { directory: Arc::new(directory), open: None, failure: None, gathered: Vec::new() };
-        // A directory that cannot be listed is told by whoever lists it next.
+        // The error is ignored here because the next caller of `list` reports it.
         let segments = disk.list().unwrap_or_default();
         let is_there = |number: &u64| segments.iter().any(|segment| segment.sequence == *number);
         match disk.directory.newest.number().filter(|number| !is_there(number)) {
@@ -264,13 +270,15 @@ impl FileDisk {
         }
     }
 
-    /// One more handle on the same directory, for another thread. The lock goes with the last of them.
+    /// Returns another handle to the same directory, for use by another thread. The lock is released when the last
+    /// handle is dropped.
     #[must_use]
     pub fn another(&self) -> Self {
         Self { directory: Arc::clone(&self.directory), open: None, failure: None, gathered: Vec::new() }
     }
 
-    /// What went wrong last on this handle, if anything has. Says to the operator what [`DiskError`] cannot.
+    /// Returns the most recent failure on this handle, if any. It has the details for the operator that [`DiskError`]
+    /// lacks.
     pub fn last_failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
     }
@@ -279,7 +287,7 @@ impl FileDisk {
         self.directory.path.join(format!("{segment}.{extension}"))
     }
 
-    /// The open file of a segment.
+    /// Returns the file of a segment, opening it if necessary.
     fn file(&mut self, segment: SegmentId) -> Result<&mut File, DiskError> {
         if self.open.as_ref().is_none_or(|(open, _)| *open != segment) {
             let path = self.path(segment, "wal");
@@ -287,7 +295,7 @@ impl FileDisk {
             let file = opened.map_err(|error| self.failed("open", path, error))?;
             self.open = Some((segment, file));
         }
-        let (_, file) = self.open.as_mut().expect("it was just opened");
+        let (_, file) = self.open.as_mut().expect("the segment file was just opened");
         Ok(file)
     }
 
@@ -295,7 +303,7 @@ impl FileDisk {
         let kind = match error.kind() {
             _ if is_passing(&error) => DiskError::Full,
             ErrorKind::NotFound => DiskError::Missing,
-            // Whatever else it is, nobody knows what was done.
+            // After any other error, the outcome of the operation is unknown.
             _ => DiskError::Io,
         };
         if kind != DiskError::Full && operation != "delete" {
@@ -306,7 +314,7 @@ impl FileDisk {
         kind
     }
 
-    /// Gives a complete file its name. Anything but success leaves open which name it has.
+    /// Durably renames a complete file. After an error, the file may have either name.
     fn rename(&mut self, from: &Path, to: PathBuf) -> Result<(), DiskError> {
         let renamed = fs::rename(from, &to).and_then(|()| self.directory.handle.sync_all());
         renamed.map_err(|error| {
@@ -330,9 +338,9 @@ impl Disk for FileDisk {
             return Err(self.failed("create", path, ErrorKind::AlreadyExists.into()));
         }
         if let Err(error) = write_zeros(&unfinished, segment.bytes as usize) {
-            // Left over, it is removed at the next start; it takes space until then, which is worth a try now.
+            // Free the space now if possible. If this fails, the file is removed at the next start.
             let _ = fs::remove_file(&unfinished);
-            return Err(self.failed("fill", unfinished, error));
+            return Err(self.failed("zero-fill", unfinished, error));
         }
         self.rename(&unfinished, path)
     }
@@ -347,7 +355,7 @@ impl Disk for FileDisk {
         }
         self.open = None;
         let forgotten = self.directory.newest.is_given_up(from.sequence);
-        forgotten.map_err(|error| self.failed("note", old.clone(), error))?;
+        forgotten.map_err(|error| self.failed("update the NEWEST marker for segment", old.clone(), error))?;
         self.rename(&old, path)
     }
 
@@ -360,7 +368,7 @@ impl Disk for FileDisk {
 
     fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError> {
         let path = self.path(segment, "wal");
-        let metadata = fs::metadata(&path).map_err(|error| self.failed("measure", path, error))?;
+        let metadata = fs::metadata(&path).map_err(|error| self.failed("stat", path, error))?;
         Ok(metadata.len())
     }
 
@@ -377,14 +385,14 @@ impl Disk for FileDisk {
     fn write(&mut self, segment: SegmentId, offset: u64, chunks: &[Bytes]) -> Result<(), DiskError> {
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         if offset.checked_add(length).is_none_or(|end| end > u64::from(segment.bytes)) {
-            // A write must never make a file grow: the space would not be set aside.
+            // A write must never grow the file, because the additional space is not preallocated.
             return Err(self.failed("write", self.path(segment, "wal"), ErrorKind::FileTooLarge.into()));
         }
         let mut gathered = std::mem::take(&mut self.gathered);
         let file = self.file(segment)?;
         let written =
             file.seek(SeekFrom::Start(offset)).and_then(|_| write_chunks(file, chunks, length as usize, &mut gathered));
-        // A batch of large values must not pin its size for ever.
+        // Shrink the buffer so that one large batch does not hold its memory forever.
         gathered.clear();
         gathered.shrink_to(ZERO_BYTES);
         self.gathered = gathered;
@@ -397,11 +405,11 @@ impl Disk for FileDisk {
         let synced = file.sync_data().and_then(|()| match is_at(file, &path) {
             true => Ok(()),
             false => {
-                Err(io::Error::other("it is no longer where it was: the directory was deleted, moved or exchanged"))
+                Err(io::Error::other("the file is no longer at its path: the directory was deleted, moved or replaced"))
             }
         });
         let noted = synced.and_then(|()| match self.directory.newest.is_written(segment.sequence) {
-            // Without room the note waits for the next sync: what is synced is synced all the same.
+            // If the disk is full, the next sync updates `NEWEST` instead. The data is durable either way.
             Err(error) if is_passing(&error) => Ok(()),
             noted => noted,
         });
@@ -409,7 +417,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// Writes chunks one behind the other: small ones gathered, large ones from where they are.
+/// Writes chunks consecutively. Small chunks are gathered into one buffer; large ones are written without copying.
 fn write_chunks(file: &mut impl Write, chunks: &[Bytes], length: usize, gathered: &mut Vec<u8>) -> io::Result<()> {
     gathered.clear();
     gathered.reserve(length.min(ZERO_BYTES));
@@ -430,9 +438,9 @@ fn write_chunks(file: &mut impl Write, chunks: &[Bytes], length: usize, gathered
     write_all_vectored(file, &mut slices)
 }
 
-/// Continues after short writes and interrupts until everything is written.
+/// Writes all slices, continuing after short writes and interrupts.
 fn write_all_vectored(file: &mut impl Write, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-    // Empty slices at the front would look like a file that takes nothing.
+    // Skip leading empty slices: writing 0 bytes would be mistaken for `WriteZero`.
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         match file.write_vectored(slices) {
@@ -445,7 +453,7 @@ fn write_all_vectored(file: &mut impl Write, mut slices: &mut [IoSlice<'_>]) -> 
     Ok(())
 }
 
-/// Makes a file of zeros, durable but for its name.
+/// Creates a zero-filled file and syncs its contents, but not its directory entry.
 fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -459,19 +467,20 @@ fn write_zeros(path: &Path, bytes: usize) -> io::Result<()> {
         file.sync_data()?;
         left -= piece;
     }
-    // Cached, the zeros lie in pages as large as the pieces, and each commit would walk all of one. Advice may be refused.
+    // Drop the zeros from the page cache. They are cached in pages as large as the chunks, and every commit would
+    // traverse a whole page. The call is only advisory, so an error is ignored.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     file.sync_all()
 }
 
-/// The segment whose file has this name. Other files are none of ours.
+/// Parses a segment file name. Returns `None` for any other file.
 pub(crate) fn segment_of(name: &str) -> Option<SegmentId> {
     let mut parts = name.strip_suffix(".wal")?.splitn(3, '-');
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
     let (sequence, salt, bytes) = (number()?, number()?, number()?);
     let segment = SegmentId { sequence, salt, bytes: bytes.try_into().ok()? };
-    // Only the exact spelling: two names must not mean one segment.
+    // Accept only the canonical spelling, so that no two names map to the same segment.
     (format!("{segment}.wal") == name).then_some(segment)
 }
 
@@ -484,7 +493,7 @@ fn private(options: &mut OpenOptions) {
 #[cfg(not(unix))]
 fn private(_: &mut OpenOptions) {}
 
-/// Makes a directory that only its owner may enter, and makes its name durable.
+/// Creates a directory accessible only to its owner, and syncs its parent directory.
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -507,7 +516,7 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A file that takes a few bytes at a time and is interrupted in between.
+    /// A writer that accepts only a few bytes per call and is often interrupted.
     #[derive(Default)]
     struct Stubborn {
         taken: Vec<u8>,
@@ -536,7 +545,7 @@ mod tests {
         let chunks: Vec<Bytes> = sizes.iter().enumerate().map(|(at, size)| vec![at as u8; *size].into()).collect();
         let mut file = Stubborn::default();
         let length = sizes.iter().sum();
-        write_chunks(&mut file, &chunks, length, &mut Vec::new()).expect("it takes everything in the end");
+        write_chunks(&mut file, &chunks, length, &mut Vec::new()).expect("all bytes are eventually written");
         assert!(file.calls > 10 && file.taken == chunks.concat());
     }
 

@@ -1,4 +1,4 @@
-//! A disk without room, on a small file system of its own. Where none can be mounted these tests say so and end.
+//! Full-disk tests on a small dedicated file system. If none can be mounted, they print a notice and pass.
 
 use crate::alarms::TroubleKind;
 use crate::tests::{Rig, merge, row};
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A file system in memory, until it is dropped.
+/// A tmpfs that is unmounted on drop.
 struct Small(tempfile::TempDir);
 
 impl Small {
@@ -21,7 +21,7 @@ impl Small {
         if mount.is_ok_and(|status| status.success()) {
             return Some(Self(folder));
         }
-        eprintln!("SKIPPED: no file system can be mounted here");
+        eprintln!("SKIPPED: cannot mount a tmpfs here");
         None
     }
 }
@@ -41,13 +41,13 @@ fn put(rig: &mut Rig, name: u64, ticks: u64, content: Content) -> StoreOutcome {
     while ended.is_empty() {
         rig.store.commit(true, &mut ended).unwrap();
         rig.store.collect(&mut ended).unwrap();
-        assert!(Instant::now() < until, "a full disk must not silence the store");
+        assert!(Instant::now() < until, "the store must keep responding on a full disk");
     }
     ended.remove(0).1
 }
 
 fn value(ticks: u64) -> Content {
-    // Nothing that compresses.
+    // Pseudo-random bytes, so that the value does not compress.
     let mut bytes = vec![0; 20_000];
     let mut state = ticks;
     for byte in &mut bytes {
@@ -57,7 +57,7 @@ fn value(ticks: u64) -> Content {
     Content::Value(bytes.into())
 }
 
-/// Fills what is left with a file of somebody else's.
+/// Exhausts the remaining space, or the remaining inodes if `by_files` is set, with unrelated files.
 fn fill(folder: &Path, by_files: bool) {
     if by_files {
         for number in 0.. {
@@ -66,7 +66,7 @@ fn fill(folder: &Path, by_files: bool) {
             }
         }
     }
-    // An error is what is wanted: there is no room left.
+    // The write is expected to fail once the disk is full.
     let _ = fs::write(folder.join("theirs0"), vec![1; 64 << 20]);
 }
 
@@ -86,11 +86,11 @@ fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
         let folder = small.0.path();
         let (mut rig, _) = Rig::open(folder);
         assert!(matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. }));
-        // The reserve is made in the background.
+        // The space reserve is created in the background.
         let until = Instant::now() + Duration::from_secs(60);
         while !folder.join("tree.reserve").exists() {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "{options}: a reserve is made");
+            assert!(Instant::now() < until, "{options}: the space reserve was not created");
         }
         fill(folder, by_files);
         let (mut acknowledged, mut ticks) = (vec![(0, 1)], 1);
@@ -102,14 +102,14 @@ fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
             match put(&mut rig, name, ticks, value(ticks)) {
                 StoreOutcome::Applied { .. } => acknowledged.push((name, ticks)),
                 other => {
-                    assert_eq!(other, full, "{options}: a full disk is called that");
+                    assert_eq!(other, full, "{options}: a full disk must be reported as StoreError::Full");
                     break;
                 }
             }
-            assert!(Instant::now() < until, "{options}: it must be full at last");
+            assert!(Instant::now() < until, "{options}: the disk never became full");
         }
         assert!(rig.troubles.has(TroubleKind::DiskFull), "{options}");
-        // Reads and deletions go on.
+        // Reads and deletes still work.
         let newest = |name| acknowledged.iter().filter(|(of, _)| *of == name).map(|(_, ticks)| *ticks).max();
         for name in 0..50 {
             assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");
@@ -117,12 +117,12 @@ fn a_full_disk_refuses_writes_keeps_everything_and_recovers_by_itself() {
         ticks += 1;
         let deleted = put(&mut rig, 1, ticks, Content::Tombstone);
         assert!(matches!(deleted, StoreOutcome::Applied { .. }), "{options}: {deleted:?}");
-        // Room comes back, and nobody restarts anything.
+        // Free the space. The store must recover without a restart.
         clear(folder);
         let until = Instant::now() + Duration::from_secs(60);
         while rig.troubles.has(TroubleKind::DiskFull) {
             rig.store.collect(&mut Vec::new()).unwrap();
-            assert!(Instant::now() < until, "{options}: it must recover: {:?}", rig.troubles.now());
+            assert!(Instant::now() < until, "{options}: the store did not recover: {:?}", rig.troubles.now());
         }
         assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");
         drop(rig);

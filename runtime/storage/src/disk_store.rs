@@ -1,20 +1,24 @@
-//! `engine = "lsm"`: the log, the tree below it, and the threads that do their blocking work.
+//! The disk engine (`engine = "lsm"`): a write-ahead log (WAL), the LSM tree below it, and the threads that do their
+//! blocking work.
 //!
-//! The driver collects what is to be written; the sync thread writes and syncs one batch at a time, and only what it has
-//! reported is durable. When nobody else is waiting the driver syncs by itself, which is faster than waking a thread. A
-//! second thread keeps the next log segment ready, and a third flushes and compacts.
+//! The driver collects writes into batches (group commit). The sync thread writes and syncs one batch at a time, and a
+//! batch is durable only once that thread has reported it. When few records are waiting, the driver syncs the batch
+//! itself, which is faster than waking a thread. A second thread keeps the next WAL segment ready, and a third flushes
+//! and compacts.
 //!
-//! Scans are read by a thread of their own, as of the moment when they were asked for: a partition may be large, and the
-//! driver waits for nobody.
+//! Scans run on their own thread, against a snapshot taken when they were submitted, because a partition may be large
+//! and the driver must not block.
 //!
-//! Trouble below ends nothing above it. Without space, writes that need some are refused until there is some again; what
-//! the tree could not flush stays in its memtable and in the log. Once the disk has failed while something was written,
-//! reads go on and nothing is written until a restart: a sync that failed is never tried again, since the system may have
-//! forgotten what it was to write. What cannot be read is refused row by row. All of it stands on the board ([`Troubles`]).
+//! Storage faults do not stop the node; each raises an alarm in [`Troubles`]:
+//! - On a full disk, writes that need space are rejected until there is some again. Data that could not be flushed
+//!   stays in the memtable and in the WAL.
+//! - After an I/O error during a write, reads continue, but nothing is written until a restart. A failed sync is never
+//!   retried, because the kernel may have discarded the dirty pages.
+//! - Unreadable data fails row by row.
 //!
-//! State: the store; where the disk handle is just now (here, or with the sync thread together with the batch in
-//! flight); which memtable is being flushed; the moments that scans still read; whether room or the disk is gone.
-//! Nothing is acknowledged before [`DiskStore::collect`] or an inline commit has said so.
+//! State: the store; the disk handle (here, or at the sync thread together with the batch in flight); the memtable
+//! being flushed; the snapshots that scans are reading; and whether the disk is full or has failed. Nothing is
+//! acknowledged until [`DiskStore::collect`] or an inline commit has reported it.
 
 mod maintenance;
 
@@ -43,88 +47,89 @@ use crate::segments::{Keeper, Upkeep, UpkeepEnd};
 use crate::worker::{Haste, Wake, Worker};
 use crate::write_stall::Backlog;
 
-/// Why the process must end. Everything else is borne: see the module's page.
+/// A storage failure that must stop the process. All other faults are tolerated; see the module documentation.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// What is written does not go where the next start will look.
+    /// The data directory was moved or replaced, so the next start would not find what is being written.
     #[error(transparent)]
     Exchanged(#[from] DirectoryError),
-    /// The tree could not be flushed at the end.
-    #[error("the tree could not be written out: {0}")]
+    /// The tree could not be flushed at shutdown.
+    #[error("cannot flush the LSM tree: {0}")]
     Tree(Fault),
 }
 
-/// Figures for whoever watches.
+/// A snapshot of the storage statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageFigures {
-    /// Group commits so far, marks not counted.
+    /// Group commits so far, not counting commit markers.
     pub commits: u64,
-    /// Group commits that the driver's own thread carried out.
+    /// Group commits that ran on the driver's own thread.
     pub commits_inline: u64,
-    /// Records in them.
+    /// Records in all group commits.
     pub records: u64,
-    /// Bytes written to the log.
+    /// Bytes written to the WAL.
     pub log_bytes_written: u64,
-    /// Bytes of log that a restart would read.
+    /// Bytes of WAL that a restart would read.
     pub log_bytes: u64,
     /// Flushes so far.
     pub flushes: u64,
-    /// Steps of compaction so far.
+    /// Compaction steps so far.
     pub compactions: u64,
-    /// Bytes of the tree's tables.
+    /// Total size of the tree's tables.
     pub tree_bytes: u64,
-    /// How often writes waited for a flush.
+    /// Number of times that writes stalled waiting for a flush.
     pub stalls: u64,
-    /// Keys that have a value.
+    /// Number of keys that have a value.
     pub keys: u64,
-    /// Overlapping tables at the top of the tree: more of them mean that compaction lags.
+    /// Overlapping tables at the top level of the tree. A growing number means that compaction lags.
     pub overlapping_tables: u64,
-    /// Room on the file system, as last looked; nothing before that.
+    /// File system space as last measured; zero before the first measurement.
     pub space: Space,
 }
 
-/// See the module's page.
+/// The disk engine. See the module documentation.
 pub struct DiskStore<D> {
     store: Store<LsmTree>,
-    /// Here, unless the sync thread has it.
+    /// The disk handle; `None` while the sync thread has it.
     disk: Option<D>,
     syncer: Worker<(D, Batch), Synced<D>>,
     preparer: Worker<Upkeep, UpkeepEnd>,
     tender: Worker<TreeJob, TreeEnd>,
     scanner: Worker<ScanJob, ScanEnd>,
-    /// The moments that scans under way read, oldest first: what newer rows hide must stay until they end.
+    /// The snapshot positions of the scans in progress, oldest first. Shadowed rows must be kept until these scans
+    /// finish.
     scanning: VecDeque<LogPosition>,
-    /// What the memtable that is being flushed stands for.
+    /// The WAL position covered by the memtable that is being flushed.
     flushing: Option<LogPosition>,
-    /// What the newest flush stands for.
+    /// The WAL position covered by the last completed flush.
     flushed: LogPosition,
-    /// What the newest batch applied stands for.
+    /// The WAL position of the last applied batch.
     applied: LogPosition,
     options: DiskOptions,
     stalled: bool,
-    /// A batch that found no room although it only overwrites: it is written again.
+    /// A batch that hit a full disk although it only overwrites allocated space. It will be retried.
     unwritten: Option<Batch>,
-    /// When the last batch ended.
+    /// When the last batch completed.
     last_batch: Instant,
     folder: PathBuf,
     troubles: Troubles,
-    /// The disk failed while something was written.
+    /// Whether writing has stopped after an I/O error.
     is_stopped: bool,
-    /// The last flush found no room and is to be asked for again.
+    /// Whether the last flush failed for lack of space and must be retried.
     flush_again: bool,
-    /// When to look after room, tables and directories next.
+    /// When the periodic check of space, tables and directories is next due.
     next_round: Instant,
-    /// Such a look, or a step of the scrub, is under way.
+    /// Whether that check is in progress.
     looking: bool,
-    /// The look under way may have seen a reserve that is given up since.
+    /// Whether the check in progress may have seen a reserve that has since been released.
     look_is_old: bool,
     scrubbing: bool,
-    /// The ledger was written since the start, or is being written.
+    /// Whether the metadata backup has been written since startup, or is being written.
     is_remembered: bool,
     figures: StorageFigures,
-    /// How long each took that ended since somebody asked.
+    /// Durations of the syncs completed since the last [`Self::take_syncs`].
     syncs: Vec<Duration>,
-    /// When the sync thread was given what it works on.
+    /// When the sync thread received its current batch.
     syncing_since: Option<Instant>,
 }
 
@@ -135,7 +140,7 @@ struct Synced<D> {
     took: Duration,
 }
 
-/// One piece of a scan.
+/// A request to read one page of a scan.
 struct ScanJob {
     token: StoreToken,
     moment: Moment,
@@ -147,12 +152,14 @@ struct ScanJob {
 type ScanEnd = (StoreToken, StoreOutcome);
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Recovers from `disk` and the tree in `tree_folder`. `second` is another handle of the same disk, for making and
-    /// deleting segments beside the syncs. `wake` is called whenever [`Self::collect`] has something to collect. `claim` is on
-    /// the directories that must stay ours, and what is wrong is told on the board `troubles`.
+    /// Recovers from `disk` and the tree in `tree_folder`.
+    ///
+    /// `second` is another handle to the same disk, used to create and delete segments concurrently with syncs. `wake`
+    /// is called whenever [`Self::collect`] has something to collect. `claim` covers the directories that must not be
+    /// replaced while the node runs. Faults are reported to `alarms`.
     ///
     /// # Errors
-    /// [`StartError`]; the node must not serve.
+    /// Returns a [`StartError`] if the node must not serve.
     pub fn open(
         mut disk: D,
         second: D,
@@ -206,16 +213,17 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok((store, opened))
     }
 
-    /// Asks for an operation: see [`Store::submit`]. A scan ends in [`Self::collect`].
+    /// Submits an operation; see [`Store::submit`]. A scan completes in [`Self::collect`].
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let (range, after, bytes_max) = match op {
             StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max),
-            // A read writes back what it found, and what is held already is held, whatever became of the disk.
+            // Reads write back what they found. A write of data that is already stored succeeds even after a disk
+            // failure.
             StoreOp::Apply { steps } if self.is_stopped => {
                 let refused = StoreOutcome::Failed { error: StoreError::Io };
                 return Some(self.store.holds(&steps).unwrap_or(refused));
             }
-            // Even what takes no room of its own is in memory and in the log until it is flushed.
+            // Even a write that needs no new disk space occupies the memtable and the WAL until it is flushed.
             StoreOp::Apply { steps } if self.store.is_full() && self.lags() && !steps.iter().any(is_own) => {
                 let refused = StoreOutcome::Failed { error: StoreError::Full };
                 return Some(self.store.holds(&steps).unwrap_or(refused));
@@ -228,21 +236,24 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         None
     }
 
-    /// Below which number a tree that stands for `cut` may drop what newer rows hide. The library drops a hidden row
-    /// whatever the number of the one that hides it, so while a scan reads as of before the cut nothing may go: a row of
-    /// any age may be the one that it must meet.
+    /// Returns the sequence number below which a tree flushed up to `position` may drop shadowed rows.
     ///
-    /// A job that was handed over before a scan was asked for does no harm: no row is above what the scan sees when that
-    /// job runs, since jobs run in order.
+    /// The library drops a shadowed row regardless of the sequence number of the row that shadows it. While a scan
+    /// reads a snapshot older than `position`, nothing may be dropped, since the scan may need a row of any age.
+    ///
+    /// A job queued before the scan was submitted is safe: jobs run in order, so when it runs, no row is newer than the
+    /// scan's snapshot.
     fn expired(&self, cut: LogPosition) -> SeqNo {
         if self.scanning.front().is_some_and(|oldest| *oldest < cut) { 0 } else { cut.0 + 1 }
     }
 
-    /// Commits what waits. With `inline` a batch of few records is carried out here and now and its ends are appended
-    /// to `ended`; otherwise the batch goes to the sync thread, and [`Self::collect`] brings the ends.
+    /// Commits the pending writes as one batch.
+    ///
+    /// With `inline`, a small batch is written and synced immediately, and its completions are appended to
+    /// `completions`. Otherwise the batch goes to the sync thread, and [`Self::collect`] returns the completions.
     ///
     /// # Errors
-    /// [`Failure`]: stop.
+    /// Returns a [`Failure`] if the node must stop.
     pub fn commit(&mut self, inline: bool, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         if self.is_stopped || self.must_wait() || !self.pause().is_zero() {
             return Ok(());
@@ -254,7 +265,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let is_small = batch.records() <= INLINE_RECORDS_MAX && batch.bytes() <= INLINE_BYTES_MAX;
         if inline && is_small && !batch.makes_segment() {
             self.figures.commits_inline += 1;
-            let disk = self.disk.take().expect("no batch is in flight, or there would be none to seal");
+            let disk = self.disk.take().expect("a batch can be sealed only while none is in flight");
             let synced = carry_out((disk, batch));
             self.end(synced, ended);
             return Ok(());
@@ -263,8 +274,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok(())
     }
 
-    /// How long [`Self::commit`] still waits for the tree before it takes what waits. Nothing when there is nothing to
-    /// wait for, and when only the end of a flush helps: that wakes whoever commits.
+    /// Returns how much longer [`Self::commit`] delays the pending writes because a flush lags. Returns zero if there
+    /// is no delay, and also if only the end of the flush can help, since that wakes the driver.
     pub fn pause(&self) -> Duration {
         match self.backlog() {
             Some(backlog) if self.store.bytes_waiting() > 0 => {
@@ -274,7 +285,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
-    /// Proves the newest batch durable, for a log that has been idle: see [`Store::seal_mark`].
+    /// Appends a commit marker to an idle WAL, which proves that its last batch is durable; see [`Store::seal_mark`].
     pub fn mark(&mut self) {
         if !self.is_stopped
             && let Some(batch) = self.store.seal_mark()
@@ -283,21 +294,21 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
-    /// Whether [`Self::mark`] has something to prove.
+    /// Returns whether the last batch still needs a commit marker from [`Self::mark`].
     pub fn mark_due(&self) -> bool {
         !self.is_stopped && self.store.mark_due()
     }
 
-    /// Takes what the threads have finished; the ends of operations are appended to `ended`.
+    /// Collects the results of the worker threads, and appends completed operations to `completions`.
     ///
     /// # Errors
-    /// [`Failure`]: stop.
+    /// Returns a [`Failure`] if the node must stop.
     pub fn collect(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         while let Some(synced) = self.syncer.take() {
             self.end(synced, ended);
         }
         while let Some(end) = self.scanner.take() {
-            self.scanning.pop_front().expect("a scan that ends was under way");
+            self.scanning.pop_front().expect("a completed scan was in progress");
             ended.push(end);
         }
         while let Some(end) = self.preparer.take() {
@@ -323,8 +334,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     fn prepared(&mut self, result: Result<(), DiskError>, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
         match self.store.prepared(result) {
             Prepared::Ready => {}
-            Prepared::Full => self.run_full("there is no room for the next segment of the log"),
-            Prepared::Stopped => self.stop_writing("a segment of the log could not be made", ended),
+            Prepared::Full => self.run_full("no space for the next WAL segment"),
+            Prepared::Stopped => self.stop_writing("cannot create a WAL segment", ended),
         }
     }
 
@@ -334,9 +345,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 self.is_flushed(cut);
                 self.tender.send(TreeJob::Compact { expired: self.expired(cut) });
             }
-            // The memtable stays, and so does the log behind it.
+            // The memtable is kept, and so is the part of the WAL that it covers.
             TreeEnd::NotFlushed(fault) => {
-                let reason = format!("the tree could not be flushed: {fault}");
+                let reason = format!("cannot flush the LSM tree: {fault}");
                 match fault.kind {
                     FaultKind::Passing => {
                         self.flush_again = true;
@@ -345,7 +356,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                     FaultKind::Damaged | FaultKind::Refused => self.stop_writing(&reason, ended),
                 }
             }
-            // A step at a time, so that a flush need not wait for more than one.
+            // Compact one step at a time, so that a flush waits for at most one step.
             TreeEnd::Compacted => {
                 self.figures.compactions += 1;
                 self.tender.send(TreeJob::Compact { expired: self.expired(self.flushed) });
@@ -363,7 +374,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.flushed = cut;
     }
 
-    /// The disk failed while something was written. What waits may or may not be there after a restart.
+    /// Stops all writes after an I/O error. Pending writes may or may not survive a restart.
     fn stop_writing(&mut self, reason: &str, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
         self.is_stopped = true;
         if !self.troubles.has(TroubleKind::WritingStopped) {
@@ -378,10 +389,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
-    /// Flushes everything applied so far and waits for it, so that the next start has nothing to replay.
+    /// Flushes everything applied so far and waits for completion, so that the next start has nothing to replay.
     ///
     /// # Errors
-    /// [`Failure`]: the next start replays the log instead.
+    /// Returns a [`Failure`] if the flush fails. The next start then replays the WAL.
     pub fn flush_all(&mut self) -> Result<(), Failure> {
         if self.is_stopped {
             return Ok(());
@@ -393,7 +404,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             match self.tender.take() {
                 Some(TreeEnd::NotFlushed(fault)) => return Err(Failure::Tree(fault)),
                 Some(TreeEnd::Flushed(cut)) => self.is_flushed(cut),
-                // There is no time left for the others.
+                // The node is shutting down, so do not follow up on other jobs.
                 Some(TreeEnd::Compacted | TreeEnd::NothingToCompact | TreeEnd::Scrubbed | TreeEnd::Remembered(_)) => {}
                 None => std::thread::sleep(Duration::from_millis(1)),
             }
@@ -401,37 +412,37 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok(())
     }
 
-    /// How much of the log is durable.
+    /// Returns the durable position of the WAL.
     pub fn synced(&self) -> LogPosition {
         self.store.synced()
     }
 
-    /// Whether a batch is with the sync thread.
+    /// Returns whether the sync thread is working on a batch.
     pub fn is_syncing(&self) -> bool {
         self.disk.is_none()
     }
 
-    /// How long each sync of the log took that has ended since the last time.
+    /// Returns the duration of each WAL sync completed since the last call.
     pub fn take_syncs(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.syncs)
     }
 
-    /// How long the sync under way has taken so far.
+    /// Returns how long the sync in progress has taken so far.
     pub fn syncing_for(&self) -> Duration {
         self.syncing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// How many keys have a value.
+    /// Returns the number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.store.tree().keys()
     }
 
-    /// Bytes that wait for a batch.
+    /// Returns the bytes of writes that are waiting for the next batch.
     pub fn bytes_waiting(&self) -> u64 {
         self.store.bytes_waiting()
     }
 
-    /// Figures for whoever watches.
+    /// A snapshot of the storage statistics.
     pub fn figures(&self) -> StorageFigures {
         let keys = self.keys();
         let overlapping_tables = self.store.tree().overlapping_tables() as u64;
@@ -440,7 +451,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     fn hand_over(&mut self, batch: Batch) {
-        let disk = self.disk.take().expect("no batch is in flight, or there would be none to seal");
+        let disk = self.disk.take().expect("a batch can be sealed only while none is in flight");
         self.syncing_since = Some(Instant::now());
         self.syncer.send((disk, batch));
     }
@@ -452,18 +463,19 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.syncing_since = None;
         self.syncs.push(took);
         if result == Err(DiskError::Full) && !batch.makes_segment() {
-            // Some file systems take new room for what overwrites. What the batch holds is neither done nor refused.
+            // Copy-on-write file systems need new space even to overwrite. The batch's writes stay pending: neither
+            // completed nor rejected.
             self.unwritten = Some(batch);
-            return self.run_full("there is no room to write the log");
+            return self.run_full("no space to overwrite the WAL");
         }
         if self.store.committed(batch.id(), result, ended).is_err() {
             return match result {
-                Err(_) => self.stop_writing("the log could not be written", ended),
-                Ok(()) => self.stop_writing("the tree does not take what the log has", ended),
+                Err(_) => self.stop_writing("cannot write the WAL", ended),
+                Ok(()) => self.stop_writing("cannot apply WAL records to the LSM tree", ended),
             };
         }
         if result == Err(DiskError::Full) {
-            self.run_full("there is no room for the log");
+            self.run_full("no space for the WAL");
         }
         self.applied = self.store.applied();
         if let Some(prepare) = self.store.prepare() {
@@ -472,11 +484,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.checkpoint();
     }
 
-    /// Between two batches: exchanges the memtable when it is large, or when the log needs the room.
+    /// Starts a flush if the memtable is large or the WAL needs space. Runs between two batches.
     fn checkpoint(&mut self) {
         let log_bytes = self.store.log_bytes();
         let tree = self.store.tree_mut();
-        // Half, so that the log can go on while the flush runs.
+        // Start at half the limit, so that the WAL can keep growing during the flush.
         let due = tree.memtable_bytes() >= self.options.memtable_bytes || log_bytes >= self.options.log_bytes_max / 2;
         if due && self.flushing.is_none() && tree.exchange_memtable() {
             debug!(applied = self.applied.0, log_bytes, "flushing the tree");
@@ -489,12 +501,16 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.tender.send(TreeJob::Flush { cut, own: self.store.tree().own(), expired: self.expired(cut) });
     }
 
-    /// Whether writes must wait because a flush or compaction lags.
+    /// Returns whether writes must stall because a flush or compaction lags.
     fn must_wait(&mut self) -> bool {
         let waits = self.lags();
         if waits && !self.stalled {
             self.figures.stalls += 1;
-            warn!(ev = "disk.slow", log_bytes = self.store.log_bytes(), "writes wait: the tree's flush lags behind");
+            warn!(
+                ev = "disk.slow",
+                log_bytes = self.store.log_bytes(),
+                "writes are stalled because the LSM tree flush is lagging"
+            );
         }
         self.stalled = waits;
         waits
@@ -504,7 +520,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.backlog().is_some_and(|backlog| backlog.is_full())
     }
 
-    /// How much has come since the flush under way began; `None` while there is none.
+    /// Returns the data accumulated since the current flush began, or `None` if no flush is running.
     fn backlog(&self) -> Option<Backlog> {
         self.flushing.map(|_| Backlog {
             memtable_bytes: self.store.tree().memtable_bytes(),
@@ -515,9 +531,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 }
 
-/// Few records: somebody waits for each of them, and nobody else is there to be served meanwhile.
+/// Maximum records in an inline commit. With so few, their clients are waiting and there is no other work to overlap
+/// with the sync.
 const INLINE_RECORDS_MAX: u32 = 2;
-/// A larger batch takes longer to write than the sync thread takes to wake.
+/// Maximum size of an inline commit. A larger batch takes longer to write than the sync thread takes to wake up.
 const INLINE_BYTES_MAX: u32 = 128 << 10;
 
 fn is_own(step: &Step) -> bool {

@@ -1,7 +1,7 @@
-//! What can go wrong below the log, and a fence around the library that it comes from.
+//! Classifies the errors of the LSM library and contains its panics.
 //!
-//! A kennel: whatever the animal does in there, errors, panics, poisoned locks, comes out as a [`Fault`], and the node
-//! goes on. Whoever ends the process at a panic asks [`is_fenced`] first.
+//! Errors, panics and poisoned locks in the library are all converted into a [`Fault`], and the node keeps running. A
+//! panic hook that aborts the process must check [`is_fenced`] first.
 
 use std::cell::Cell;
 use std::io;
@@ -9,28 +9,28 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::disk::is_passing;
 
-/// What a fault of the tree means for those above it.
+/// The class of a tree fault, which determines how the store reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// Space, files or memory are used up: nothing was changed, and it works again when there are some.
+    /// Disk space, file descriptors or memory are exhausted. Nothing was changed, and a retry can succeed later.
     Passing,
-    /// What was read is not what was written, or is not there.
+    /// Data is corrupt or missing.
     Damaged,
-    /// It may not be touched: whoever set permissions or mounts can say why.
+    /// Access was denied by file permissions or a read-only mount.
     Refused,
 }
 
-/// One thing that the tree could not do.
+/// A failed tree operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What it means.
+    /// The class of the fault.
     pub kind: FaultKind,
-    /// What the system or the library said.
+    /// The error message of the operating system or the library.
     pub reason: String,
 }
 
 impl Fault {
-    /// What was read is not what was written.
+    /// Creates a fault that reports corrupt data.
     pub(super) fn damaged(reason: impl Into<String>) -> Self {
         Self { kind: FaultKind::Damaged, reason: reason.into() }
     }
@@ -48,7 +48,7 @@ impl From<io::Error> for Fault {
         let kind = match error.kind() {
             _ if is_passing(&error) => FaultKind::Passing,
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => FaultKind::Refused,
-            // Also what a bad sector says, and what comes of lengths and places that were read from a damaged file.
+            // This includes bad sectors, and errors caused by lengths or offsets read from a corrupt file.
             _ => FaultKind::Damaged,
         };
         Self { kind, reason: error.to_string() }
@@ -60,9 +60,9 @@ impl From<lsm_tree::Error> for Fault {
         use lsm_tree::Error;
         let reason = match error {
             Error::Io(error) => return error.into(),
-            Error::ChecksumMismatch { .. } => "a checksum does not fit".to_owned(),
-            Error::Unrecoverable => "the tree's files do not belong together, or some are missing".to_owned(),
-            other => format!("it holds what was never written ({other:?})"),
+            Error::ChecksumMismatch { .. } => "checksum mismatch".to_owned(),
+            Error::Unrecoverable => "the tree's files are inconsistent, or some are missing".to_owned(),
+            other => format!("invalid data ({other:?})"),
         };
         Self { kind: FaultKind::Damaged, reason }
     }
@@ -72,15 +72,16 @@ thread_local! {
     static FENCED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread is inside [`fenced`]: a panic there ends a call, not the process.
+/// Returns whether this thread is inside [`fenced`], where a panic fails only the call and not the process.
 pub fn is_fenced() -> bool {
     FENCED.get()
 }
 
-/// Calls the library. A panic in there is damage that it did not expect.
+/// Calls the library, and converts its errors and panics into a `Fault`. A panic is treated as corruption that the
+/// library did not expect.
 pub(super) fn fenced<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
     let before = FENCED.replace(true);
-    // What the library was about when it gave up is not looked at again without another fence around it.
+    // State left inconsistent by the panic is only ever accessed again through this function.
     let ended = catch_unwind(AssertUnwindSafe(call));
     FENCED.set(before);
     match ended {
@@ -88,7 +89,7 @@ pub(super) fn fenced<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T,
         Err(panic) => {
             let words = panic.downcast_ref::<String>().cloned();
             let words = words.or_else(|| panic.downcast_ref::<&str>().map(|words| (*words).to_owned()));
-            let reason = format!("the tree's library gave up: {}", words.unwrap_or_default());
+            let reason = format!("the LSM library panicked: {}", words.unwrap_or_default());
             Err(Fault { kind: FaultKind::Damaged, reason })
         }
     }
@@ -101,7 +102,7 @@ mod tests {
     #[test]
     fn errors_and_panics_of_the_library_say_what_they_mean() {
         let of = |number| lsm_tree::Error::Io(io::Error::from_raw_os_error(number));
-        // No space, quota, file too large, too many open files; no such file, input/output error; no permission, read-only.
+        // ENOSPC, EDQUOT, EFBIG, EMFILE; ENOENT, EIO; EACCES, EROFS.
         for (number, kind) in [
             (28, FaultKind::Passing),
             (122, FaultKind::Passing),
@@ -116,7 +117,7 @@ mod tests {
         }
         let fault = fenced::<()>(|| panic!("table {} should exist", 7)).unwrap_err();
         assert_eq!(fault.kind, FaultKind::Damaged);
-        assert_eq!(fault.reason, "the tree's library gave up: table 7 should exist");
+        assert_eq!(fault.reason, "the LSM library panicked: table 7 should exist");
         assert!(!is_fenced());
     }
 }

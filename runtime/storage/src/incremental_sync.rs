@@ -1,10 +1,10 @@
-//! Tables reach the disk while they are written.
+//! Incremental sync: flushes table files to disk while they are being written.
 //!
-//! A tap that drips into the drain instead of a bucket that is emptied into it. The library writes a whole table into the memory of
-//! the system and syncs it at the end: tens of megabytes at once, and for as long as the disk takes them every sync of the log waits,
-//! and every write of a client with it. So somebody stands beside, and syncs what has come so far again and again.
+//! The LSM library writes a whole table to the page cache and syncs it at the end. That is tens of megabytes at once,
+//! and until the disk has absorbed them every log sync, and so every client write, has to wait. A helper thread
+//! therefore syncs the partial file repeatedly.
 //!
-//! It is a courtesy: where it fails, the library syncs the table as a whole, and meets the same trouble.
+//! This is best effort. If an incremental sync fails, the library still syncs the whole table and sees the same error.
 
 use std::fs::File;
 use std::io;
@@ -13,12 +13,12 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-/// So much of a table may wait in memory, roughly.
+/// Approximate maximum of unsynced bytes per table.
 const WAITING_BYTES: u64 = 1 << 20;
-/// It is looked so often how much that is.
+/// How often the file size is polled.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Does something that writes files, these one after the other.
+/// Runs `write`, which creates `files` in order, and syncs each file as it grows.
 pub(super) fn synced_meanwhile<T>(files: impl Iterator<Item = PathBuf> + Send, write: impl FnOnce() -> T) -> T {
     beside(files, File::sync_data, write)
 }
@@ -43,7 +43,7 @@ fn beside<T>(
         }
     };
     thread::scope(|scope| {
-        // Without a thread to spare it goes as it would without any.
+        // If the thread cannot be spawned, write without incremental syncs.
         let _ = thread::Builder::new().name("tree-sync".to_owned()).spawn_scoped(scope, look);
         let written = write();
         drop(end);
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn what_fails_ends_as_it_would_alone() {
-        let nothing = || synced_meanwhile(std::iter::empty(), || panic!("as the library does"));
+        let nothing = || synced_meanwhile(std::iter::empty(), || panic!("simulated panic in the LSM library"));
         assert!(std::panic::catch_unwind(nothing).is_err());
     }
 }

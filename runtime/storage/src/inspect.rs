@@ -1,7 +1,7 @@
-//! Finds out what a start would find in a data directory, without changing it.
+//! Read-only inspection of a data directory: determines what startup would find there.
 //!
-//! It opens the tree and replays the log through the views in `read_only`, and keeps only the node's own rows. Like a
-//! start, it does not read the tables' data blocks, so it does not find damage inside them.
+//! It opens the tree and replays the WAL through read-only views, and keeps only the node's own metadata rows. Like
+//! startup, it does not read the tables' data blocks, so it does not detect corruption inside them.
 
 use std::path::Path;
 
@@ -24,49 +24,49 @@ use crate::migration::Stage;
 use crate::read_only::{LogView, TreeView};
 use crate::recovery::{CURRENT, DiskOptions, StartError, check_manifest, start_error};
 
-/// What a data directory holds.
+/// A summary of a data directory.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// `None` if no node has stored one, and during the installation of a migration.
+    /// The stored identity. `None` if no node has stored one, and while a migration is being installed.
     pub identity: Option<IdentityRecord>,
-    /// Whether it holds any data of clients.
+    /// Whether the directory holds any client data.
     pub has_keys: bool,
-    /// Acknowledged records of the log that cannot be read.
+    /// Acknowledged WAL records that cannot be read.
     pub lost: Vec<Lost>,
-    /// What a start has to do before it serves.
+    /// Work that startup must do before the node can serve.
     pub task: Option<Task>,
 }
 
-/// Work that a start does by itself.
+/// Work that startup does automatically.
 #[derive(Debug)]
 pub enum Task {
-    /// Migrate about so many bytes from format 1.
+    /// Migrate about `bytes` bytes from format 1.
     Migrate {
         /// The estimated size of the data to migrate.
         bytes: u64,
     },
     /// Finish an interrupted migration.
     FinishMigration,
-    /// Rebuild the tree from the log, or salvage it.
+    /// Rebuild the tree from the WAL, or salvage it.
     RepairTree(Fault),
 }
 
-/// A tree that keeps the node's own rows and drops all others.
+/// A tree that keeps the node's own metadata rows and discards all others.
 struct OwnRows {
     rows: MapTree,
     has_keys: bool,
 }
 
-/// Whether a directory has the files of a store at all. Only lists them.
+/// Returns whether a directory contains any files of a store. It only lists them and reads none.
 pub fn has_store(data_dir: &Path) -> bool {
     let has_segments = LogView::new(&data_dir.join("log")).list().is_ok_and(|segments| !segments.is_empty());
     has_segments || data_dir.join("tree").join(CURRENT).exists() || marker::exists(data_dir)
 }
 
-/// Reads a data directory. A missing one is empty.
+/// Inspects a data directory. A missing directory is treated as empty.
 ///
 /// # Errors
-/// The error that a start would end with.
+/// Returns the error with which startup would fail.
 pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     match Stage::of(data_dir)? {
         Stage::Current if !has_store(data_dir) => Ok(Contents::default()),
@@ -85,7 +85,7 @@ pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, Start
     }
 }
 
-/// Takes the decisions of `mend::open` without carrying them out.
+/// Makes the same decisions as startup recovery, without carrying them out.
 fn inspect_current(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     let (log, tree) = (data_dir.join("log"), data_dir.join("tree"));
     check_newest(&log)?;
@@ -130,7 +130,7 @@ fn read_tree(folder: &Path, options: &DiskOptions) -> Result<OwnRows, TreeOpenEr
     Ok(OwnRows::new(tree.own(), cut, tree.keys() > 0))
 }
 
-/// Also returns whether the tree or the log has data of clients.
+/// Replays the WAL on top of `own`. Also returns whether the tree or the WAL holds client data.
 fn replay(log: &Path, own: OwnRows, options: &DiskOptions) -> Result<(Opened, bool), StartError> {
     let mut view = LogView::new(log);
     let (store, opened) = Store::open(&mut view, own, options.log.clone()).map_err(|error| view.explain(error))?;
@@ -142,7 +142,8 @@ fn contents(opened: Opened, has_keys: bool, task: Option<Task>) -> Contents {
 }
 
 impl OwnRows {
-    /// `own` is in the ledger's form, where the names that are not rows describe losses.
+    /// Creates a tree from rows in the format of the metadata backup. Entries that are not rows describe losses and are
+    /// skipped.
     fn new(own: Vec<(Bytes, Bytes)>, applied: LogPosition, has_keys: bool) -> Self {
         let row = |(name, value): (Bytes, Bytes)| Some((Row::decode(&name)?, Some(RowValue::Bytes(value))));
         let mut rows = MapTree::default();

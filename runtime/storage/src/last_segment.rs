@@ -1,10 +1,9 @@
-//! Which segment of a log was written last, so that somebody notices when it is gone.
+//! Durable marker of a log's last segment, used to detect the loss of that segment.
 //!
-//! A diary without its last page looks like one that ended a page earlier. A log finds out by itself what is missing
-//! before its end, but not that there was more; so the newest segment is noted by its number, durably, before anything in
-//! it counts as synced.
+//! The log detects gaps before its end by itself, but a log without its last segment looks like one that ended earlier.
+//! The number of the newest segment is therefore recorded durably before any write to it counts as synced.
 //!
-//! State: the number noted, as it stands in the file `NEWEST`.
+//! State: the recorded segment number, mirrored in the file `NEWEST`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,7 +14,7 @@ use crate::atomic_file::{self, Magic, sync_folder};
 
 const MAGIC: &Magic = b"QNEWEST1";
 
-/// See the module's page.
+/// The `NEWEST` file and its cached content.
 #[derive(Debug)]
 pub(crate) struct Newest {
     path: PathBuf,
@@ -23,19 +22,19 @@ pub(crate) struct Newest {
 }
 
 impl Newest {
-    /// As noted in this folder.
+    /// Reads the marker from `directory`.
     pub(crate) fn read(folder: &Path) -> Self {
         let path = folder.join("NEWEST");
         let noted = Mutex::new(atomic_file::read(&path, MAGIC));
         Self { path, noted }
     }
 
-    /// The number of the segment, if one was noted.
+    /// Returns the recorded segment number, if any.
     pub(crate) fn number(&self) -> Option<u64> {
         *self.noted()
     }
 
-    /// Something is written to this segment. Call it before anybody relies on that.
+    /// Records that segment `number` has been written to. Call this before the write is acknowledged.
     pub(crate) fn is_written(&self, number: u64) -> io::Result<()> {
         let mut noted = self.noted();
         if noted.is_some_and(|noted| noted >= number) {
@@ -47,7 +46,7 @@ impl Newest {
         Ok(())
     }
 
-    /// The log itself gives this segment up. Call it before it does.
+    /// Clears the marker if it names segment `number`. Call this before the log deletes or recycles that segment.
     pub(crate) fn is_given_up(&self, number: u64) -> io::Result<()> {
         let mut noted = self.noted();
         if *noted != Some(number) {
@@ -62,7 +61,7 @@ impl Newest {
     }
 
     fn noted(&self) -> MutexGuard<'_, Option<u64>> {
-        // It changes after the file did, and in one step.
+        // Poisoning is harmless: the value is updated in a single assignment, after the file.
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -68,16 +68,16 @@ use quorate_core::storage::wal::Disk;
 use quorate_core::types::id::{LogPosition, StoreToken};
 use std::time::Duration;
 
-/// A node's storage of either kind.
+/// A node's storage engine.
 pub enum Engine<D> {
-    /// A log and a tree.
+    /// A WAL and an LSM tree.
     Disk(Box<DiskStore<D>>),
-    /// A map.
+    /// An in-memory map.
     Memory(MemoryStore),
 }
 
 impl<D: Disk + Send + 'static> Engine<D> {
-    /// Asks for an operation. `Some` when it has ended already.
+    /// Submits an operation. Returns its outcome if it completed immediately.
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         match self {
             Self::Disk(store) => store.submit(token, op),
@@ -85,7 +85,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// How much of the log is durable; a map has no log and stays at nothing.
+    /// Returns the durable position of the WAL. The memory engine has no WAL and always returns zero.
     pub fn synced(&self) -> LogPosition {
         match self {
             Self::Disk(store) => store.synced(),
@@ -96,7 +96,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
     /// See [`DiskStore::commit`].
     ///
     /// # Errors
-    /// [`Failure`]: stop.
+    /// Returns a [`Failure`] if the node must stop.
     pub fn commit(&mut self, inline: bool, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
             Self::Disk(store) => store.commit(inline, ended),
@@ -115,7 +115,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
     /// See [`DiskStore::collect`].
     ///
     /// # Errors
-    /// [`Failure`]: stop.
+    /// Returns a [`Failure`] if the node must stop.
     pub fn collect(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
             Self::Disk(store) => store.collect(ended),
@@ -123,7 +123,8 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// How long each sync of the log took that has ended since the last time, and the one under way so far.
+    /// Returns the duration of each WAL sync completed since the last call, and the elapsed time of the sync in
+    /// progress.
     pub fn sync_times(&mut self) -> (Vec<Duration>, Duration) {
         match self {
             Self::Disk(store) => (store.take_syncs(), store.syncing_for()),
@@ -131,7 +132,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// Whether a batch is on its way to the disk.
+    /// Returns whether a batch is being written and synced.
     pub fn is_syncing(&self) -> bool {
         match self {
             Self::Disk(store) => store.is_syncing(),
@@ -158,7 +159,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
     /// See [`DiskStore::flush_all`].
     ///
     /// # Errors
-    /// [`Failure`]: the next start replays the log instead.
+    /// Returns a [`Failure`] if the flush fails. The next start then replays the WAL.
     pub fn flush_all(&mut self) -> Result<(), Failure> {
         match self {
             Self::Disk(store) => store.flush_all(),
@@ -166,7 +167,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// How many keys have a value.
+    /// Returns the number of keys that have a value.
     pub fn keys(&self) -> u64 {
         match self {
             Self::Disk(store) => store.keys(),
@@ -174,7 +175,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// Figures for whoever watches.
+    /// Returns the storage statistics.
     pub fn figures(&self) -> StorageFigures {
         match self {
             Self::Disk(store) => store.figures(),

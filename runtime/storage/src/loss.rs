@@ -1,9 +1,11 @@
-//! What a tree has lost for good: a stretch of rows, from one name to another.
+//! Permanent data loss in an LSM tree, recorded as a range of row keys.
 //!
-//! A page torn out of a book takes its lines with it, and nobody may read on as if the pages around it were neighbours:
-//! below a lost table stand older versions, and values that were deleted since. So a loss is a stretch of names, and all
-//! of them are refused, whether anything stood there or not. Of some partitions the node may write that off: then what stands around
-//! the hole is read again, though it may be old, since the node counts for nothing there until others have filled it.
+//! A lost table may have shadowed older versions, and values that were deleted since, in the tables below it. Reading
+//! past the gap would resurrect them. Every key in the range is therefore reported as corrupt, whether or not the table
+//! contained it.
+//!
+//! The node may write off a loss for some partitions. The surviving rows of those partitions are then readable again.
+//! They may be stale, which is safe because the replica is not in sync until it has been rebuilt from other nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,24 +16,25 @@ use quorate_core::types::id::{GroupId, PartitionId};
 use quorate_core::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// A range of lost rows. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Loss {
-    /// The name of the first row that may be lost.
+    /// The key of the first row that may be lost.
     pub(super) first: Bytes,
-    /// And of the last one.
+    /// The key of the last row that may be lost.
     pub(super) last: Bytes,
-    /// The file that held them, as it was set aside.
+    /// The file that held the rows, at the path to which it was set aside.
     pub(super) file: PathBuf,
-    /// What was wrong with it.
+    /// The reason why the file was unusable.
     pub(super) why: String,
-    /// Partitions of which nothing is refused any more. Written behind the rest, where older versions had nothing.
+    /// Partitions for which the loss has been written off. Encoded after the other fields, because older versions lack
+    /// it.
     #[serde(skip)]
     pub(super) written_off: BTreeSet<(GroupId, PartitionId)>,
 }
 
 impl Loss {
-    /// Where rows of partitions stand: on both sides of the node's own.
+    /// The two key ranges that hold partition rows, before and after the node's own rows.
     pub(super) const PARTS: [[&[u8]; 2]; 2] =
         [[&[RowKind::Data as u8], &[RowKind::Fact as u8]], [&[RowKind::Missed as u8], &[0xff]]];
 
@@ -39,16 +42,16 @@ impl Loss {
         Self { first, last, file, why, written_off: BTreeSet::new() }
     }
 
-    /// Every row of every partition.
+    /// Returns a loss that covers every row of every partition.
     pub(super) fn everything(file: PathBuf, why: String) -> Self {
         let [[first, _], [_, last]] = Self::PARTS;
         Self::new([first, last].map(Bytes::from_static), file, why)
     }
 
-    /// As the tree keeps it.
+    /// Encodes the loss for storage in the tree.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let loss = postcard::to_allocvec(self).expect("a loss is plain data");
-        postcard::to_extend(&self.written_off, loss).expect("so are partitions")
+        let loss = postcard::to_allocvec(self).expect("serializing a loss cannot fail");
+        postcard::to_extend(&self.written_off, loss).expect("serializing partition ids cannot fail")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -57,7 +60,7 @@ impl Loss {
         Some(Self { written_off, ..loss })
     }
 
-    /// Whether it takes something of a range away between these names, both included.
+    /// Returns whether the loss affects any row of `range` between `first` and `last`, inclusive.
     pub(super) fn takes(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
         self.meets(first, last) && !self.written_off.contains(&(range.group, range.partition))
     }
@@ -66,7 +69,7 @@ impl Loss {
         self.first[..] <= *last && *first <= self.last[..]
     }
 
-    /// The partitions that lack something.
+    /// Returns the first and last affected partition, if both ends are data rows of the same group.
     fn partitions(&self) -> Option<(RowRange, RowRange)> {
         let of = |name: &Bytes| RowRange::decode(*name.first_chunk()?).filter(|range| range.kind == RowKind::Data);
         let (first, last) = (of(&self.first)?, of(&self.last)?);

@@ -1,27 +1,28 @@
-//! The tree below the log: an LSM tree from a library, with our rows, our positions and our moments to flush.
+//! The LSM tree below the WAL: adapts the `lsm_tree` library to Quorate's rows, WAL positions and flush points.
 //!
-//! A library that files books well, and a librarian who decides when the cart is emptied. The library knows sorted
-//! tables, Bloom filters, block caches and compaction. We know what a batch is: every batch of the log becomes one step
-//! of the memtable together with the row `applied`, and the memtable is exchanged only between batches. So whatever the
-//! tree has flushed is one consistent cut that knows which position of the log it stands for.
+//! The library provides sorted tables, Bloom filters, block caches and compaction. This module makes batches atomic:
+//! each WAL batch is inserted into the memtable together with the row `applied`, and the memtable is rotated only
+//! between batches. The flushed data is therefore always a consistent snapshot that records the WAL position it covers.
 //!
-//! Rows, in the order of their bytes:
+//! Rows, in key order:
 //!
 //! ```text
-//! 0 | applied       position u64, how many keys have a value u64 (little-endian; the second is counted anew if missing)
+//! 0 | applied       position u64, number of keys with a value u64 (little-endian; recounted if missing)
 //! 0 | format        number u32 (little-endian)
-//! 0 | lost | number a stretch of rows that may not be read here: a `Loss`, postcard; see `mend`
-//! a row's name      see `quorate_core::row`; kinds begin at 1
-//!                   a record, as the log has it; or bytes
+//! 0 | lost | number a range of rows that must not be read: a `LostRange`, in postcard encoding
+//! a row's key       as encoded by the core's `Row`; kinds start at 1
+//!                   the value is a record in its WAL encoding, or raw bytes
 //! ```
 //!
-//! The library is called from behind a fence (`fault`): what it cannot read is an error of that row and a notice on the
-//! board, never the end of the node. What it could not read it did not skip, so an error never hides an older row.
+//! All calls into the library go through [`fenced`]. Unreadable data fails the affected row and raises an alarm, but
+//! never stops the node. The library does not skip what it cannot read, so a read error never exposes an older row.
 //!
-//! State: the library's tree; the node's own rows, which are few and must not depend on it; how many keys have a value,
-//! counted as they change; a record cache bounded in bytes in front of it. Every row's sequence number is the log
-//! position of its batch, so a moment of the tree is a position: who reads as of one sees all rows up to it and none
-//! above, whatever is written meanwhile. Nothing here syncs: between flushes the log is what is durable.
+//! State: the library's tree; an in-memory copy of the node's own rows, which are few and must not depend on the tree
+//! being readable; a running count of the keys that have a value; and a record cache bounded in bytes.
+//!
+//! Each row's sequence number is the WAL position of its batch, so a snapshot is identified by a position: it sees all
+//! rows up to that position and none after it, regardless of concurrent writes. This module never syncs. Between
+//! flushes, the WAL provides durability.
 
 mod snapshot;
 
@@ -52,61 +53,62 @@ use snapshot::unreadable;
 const APPLIED: &[u8] = b"\0applied";
 pub(super) const FORMAT_ROW: &[u8] = b"\0format";
 const LOST: &[u8] = b"\0lost";
-/// The number of this format. 1 had keys without partitions, and all facts in one row; 2 knew no keyspace in which others may
-/// stand in for homes.
+/// The tree format version. Format 1 had keys without partitions and stored all facts in one row; format 2 had no
+/// keyspaces with sloppy quorums.
 pub(super) const FORMAT: u32 = 3;
-/// A row that every tree of format 1 has once it was written to.
+/// A row that exists in every non-empty tree of format 1.
 pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
-/// What a cached record costs beside its name and value, roughly: handles, the entry, its place in the queue.
+/// Approximate memory overhead of a cached record beyond its key and value: handles, the cache entry and its queue
+/// slot.
 const CACHE_OVERHEAD_BYTES: u64 = 160;
-/// A value that is smaller than this part of the block it was read from is copied out, so that the cache does not keep
-/// whole blocks alive for the sake of a few bytes.
+/// A value smaller than this is copied out of the block it was read from, so that the cache does not keep a whole block
+/// alive for a few bytes.
 const COPY_BELOW: usize = 16 * 1024;
 
-/// Why a tree could not be opened. Nothing was changed.
+/// A failure to open a tree. Nothing was modified.
 #[derive(Debug, thiserror::Error)]
 pub enum TreeOpenError {
-    /// A file is missing, damaged or not readable.
+    /// A file is missing, corrupt or unreadable.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// Another version wrote it.
+    /// The tree was written in a different format.
     #[error(
-        "it is written in format {theirs} and this version reads format {FORMAT}: start the version that wrote it, or set \
-         log and tree aside and let the node begin anew"
+        "it has format {theirs}, but this release reads format {FORMAT}; start the release that wrote it, or set \
+         the log and tree directories aside and let the node start empty"
     )]
     Format {
-        /// The number of its format.
+        /// The format version of the tree.
         theirs: u32,
     },
 }
 
-/// Sizes of the tree.
+/// Options of the LSM tree.
 #[derive(Clone, Debug)]
 pub struct LsmOptions {
-    /// Bytes of records kept in memory in front of the tree.
+    /// Size of the record cache in front of the tree, in bytes.
     pub record_cache_bytes: u64,
-    /// Bytes of blocks that the library keeps in memory.
+    /// Size of the library's block cache, in bytes.
     pub block_cache_bytes: u64,
-    /// Bits per key of the Bloom filters.
+    /// Bloom filter bits per key.
     pub bloom_bits: u8,
     /// Whether blocks are compressed (lz4).
     pub compress: bool,
 }
 
-/// See the module's page.
+/// The LSM tree with its record cache. See the module documentation.
 pub struct LsmTree {
     tree: AnyTree,
     folder: PathBuf,
     troubles: Troubles,
-    /// The node's own rows, all of them.
+    /// All of the node's own rows.
     own: BTreeMap<Row, Bytes>,
-    /// By their numbers.
+    /// The lost ranges, by id.
     lost: Arc<BTreeMap<u32, Loss>>,
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     keys: u64,
-    /// Records by the bytes of their rows.
+    /// The record cache, keyed by encoded row key.
     cache: RefCell<RecordCache<Bytes, Record, ByBytes>>,
-    /// Where the name of a row is put together to be looked up.
+    /// Scratch buffer for encoding a row key during a lookup.
     name: RefCell<BytesMut>,
     applied: LogPosition,
 }
@@ -121,17 +123,17 @@ impl Weighter<Bytes, Record> for ByBytes {
 }
 
 impl LsmTree {
-    /// Opens the tree in `folder`, or makes an empty one.
+    /// Opens the tree in `folder`, or creates an empty one.
     ///
     /// # Errors
-    /// [`TreeOpenError`]; nothing was changed.
+    /// Returns a [`TreeOpenError`]. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, troubles: &Troubles) -> Result<Self, TreeOpenError> {
         let average_record_bytes = 512;
         let items = usize::try_from(options.record_cache_bytes / average_record_bytes).unwrap_or(usize::MAX).max(16);
         let cache = RecordCache::with_weighter(items, options.record_cache_bytes, ByBytes);
         let tree = fenced(|| library(folder, options).open())?;
         let (applied, keys) = check_format(&tree)?;
-        // A tree that was written before keys were counted: they are counted once.
+        // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
         let mut tree = Self {
             tree,
@@ -164,13 +166,13 @@ impl LsmTree {
             Some((u32::from_be_bytes(*name.last_chunk()?), Loss::decode(&value)?))
         };
         let lost: Option<BTreeMap<u32, Loss>> = rows.into_iter().map(loss).collect();
-        lost.ok_or_else(|| Fault::damaged("nobody can read what it has lost before"))
+        lost.ok_or_else(|| Fault::damaged("its record of lost rows cannot be decoded"))
     }
 
     fn read_own(&self) -> Result<BTreeMap<Row, Bytes>, Fault> {
         let mut own = BTreeMap::new();
         for kind in RowKind::ALL.into_iter().filter(|kind| kind.is_own()) {
-            // One byte, and not a whole range: whatever partition such a row may name.
+            // Select by the kind byte alone, to include such rows whatever partition they name.
             let rows = fenced(|| {
                 let rows =
                     self.tree.range([kind as u8].as_slice()..[kind as u8 + 1].as_slice(), lsm_tree::SeqNo::MAX, None);
@@ -178,21 +180,21 @@ impl LsmTree {
             })?;
             for (name, value) in rows {
                 let row = Row::decode(&Bytes::from(name))
-                    .ok_or_else(|| Fault::damaged("a row of the node's own has no name"))?;
+                    .ok_or_else(|| Fault::damaged("one of the node's metadata rows has an invalid key"))?;
                 own.insert(row, Bytes::copy_from_slice(&value));
             }
         }
         Ok(own)
     }
 
-    /// The node's own rows, and what is lost, as the ledger keeps them.
+    /// Returns the node's own rows and the lost ranges, in the format of the metadata backup.
     pub(super) fn own(&self) -> Vec<(Bytes, Bytes)> {
         let own = self.own.iter().map(|(row, value)| (row.encode(), value.clone()));
         own.chain(self.lost.iter().map(lost_row)).collect()
     }
 
-    /// Goes on without some of what was there: the node's own rows come from the ledger, and what is lost is refused from
-    /// now on, with all that was lost before. The tree stands for `cut` at least. Durable with the next flush.
+    /// Records a data loss: restores the node's own rows from `backup`, and adds `lost` to the ranges that must not be
+    /// read. The applied position is raised to at least `position`. The change becomes durable with the next flush.
     pub(super) fn lose(&mut self, ledger: &Ledger, cut: LogPosition, lost: Vec<Loss>) -> Result<(), Fault> {
         self.applied = self.applied.max(cut);
         let at = self.applied.0;
@@ -217,10 +219,11 @@ impl LsmTree {
         })
     }
 
-    /// Counts keys one by one, for a tree that has lost some, or never counted them.
+    /// Counts the keys with a full scan. Needed after a loss, and for a tree that has no stored count.
     fn count_keys(&self) -> u64 {
         let (mut keys, names) = (0, [RowKind::Data as u8].as_slice()..[RowKind::Data as u8 + 1].as_slice());
-        // What a table has taken with it is not counted. What stands around such a hole is, since it will be read again.
+        // Rows of a lost table are not counted. Surviving rows in its range are, because they will become readable
+        // again.
         let _ = fenced(|| {
             for row in self.tree.range(names, lsm_tree::SeqNo::MAX, None) {
                 let (_, value) = row.into_inner()?;
@@ -231,7 +234,7 @@ impl LsmTree {
         keys
     }
 
-    /// The tree as of now. Until it is dropped, flushes and compactions must keep every row that a newer one hides.
+    /// Returns a snapshot of the tree. Until it is dropped, flushes and compactions must keep all shadowed rows.
     pub fn moment(&self) -> Moment {
         Moment {
             tree: self.tree.clone(),
@@ -242,46 +245,47 @@ impl LsmTree {
         }
     }
 
-    /// A second handle, for the thread that flushes and compacts.
+    /// Returns a second handle to the library's tree, for the compactor thread.
     pub fn inner(&self) -> AnyTree {
         self.tree.clone()
     }
 
-    /// Bytes in the memtable that takes the next batch.
+    /// Returns the size of the active memtable.
     pub fn memtable_bytes(&self) -> u64 {
         fenced(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)
     }
 
-    /// How many exchanged memtables wait to be flushed.
+    /// Returns the number of sealed memtables that are waiting to be flushed.
     pub fn memtables_waiting(&self) -> usize {
         fenced(|| Ok(self.tree.sealed_memtable_count())).unwrap_or(0)
     }
 
-    /// Overlapping tables at the top of the tree: more of them mean slower reads, and compaction that lags.
+    /// Returns the number of overlapping runs at the top level. More of them mean slower reads and lagging compaction.
     pub fn overlapping_tables(&self) -> usize {
         fenced(|| Ok(self.tree.l0_run_count())).unwrap_or(0)
     }
 
-    /// Bytes of all tables.
+    /// Returns the total size of all tables.
     pub fn table_bytes(&self) -> u64 {
         fenced(|| Ok(self.tree.disk_space())).unwrap_or(0)
     }
 
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// Exchanges the memtable: what was applied so far can be flushed as one consistent cut. False when it is empty.
+    /// Seals the active memtable, so that everything applied so far can be flushed as one consistent snapshot. Returns
+    /// false if it is empty.
     pub fn exchange_memtable(&mut self) -> bool {
         fenced(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false)
     }
 }
 
-/// The library's tree in this folder, to be opened.
+/// Returns the library's configuration for the tree in `folder`.
 pub(super) fn library(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
     let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
-    // Counters of their own: they number the library's versions, not our rows.
+    // Separate counters: they number the library's tree versions, not the rows.
     let counter = SequenceNumberCounter::default;
     let config = lsm_tree::Config::new(folder, counter(), counter())
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
@@ -304,8 +308,8 @@ fn lost_name(number: u32) -> Bytes {
     [LOST, &number.to_be_bytes()].concat().into()
 }
 
-/// Refuses a tree of another format, and marks a new one as ours. Returns the position that it stands for, and how many
-/// keys have a value if it says so.
+/// Rejects a tree of another format, and writes the format row into a new one. Returns the applied position and, if
+/// stored, the number of keys that have a value.
 fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenError> {
     let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
         let row = fenced(|| tree.get(name, lsm_tree::SeqNo::MAX))?;
@@ -317,12 +321,13 @@ fn check_format(tree: &AnyTree) -> Result<(LogPosition, Option<u64>), TreeOpenEr
         }
         Some(_) => {}
         None if number(APPLIED_OF_FORMAT_1)?.is_some() => return Err(TreeOpenError::Format { theirs: 1 }),
-        // It becomes durable with the first rows, in one flush.
+        // The format row becomes durable in the same flush as the first rows.
         None => drop(fenced(|| Ok(tree.insert(FORMAT_ROW, FORMAT.to_le_bytes(), 0)))?),
     }
     let Some(row) = fenced(|| tree.get(APPLIED, lsm_tree::SeqNo::MAX))? else { return Ok((LogPosition::ZERO, None)) };
-    let part = |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("eight bytes")));
-    let applied = part(0).ok_or_else(|| Fault::damaged("its position cannot be read"))?;
+    let part =
+        |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("the slice has eight bytes")));
+    let applied = part(0).ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
     Ok((LogPosition(applied), part(8)))
 }
 
@@ -340,7 +345,7 @@ impl Tree for LsmTree {
         if let Some(record) = self.cache.borrow().get(&name[..]) {
             return Ok(Some(RowValue::Record(record.clone())));
         }
-        // Here the newest row is the only one that matters.
+        // Point reads need no snapshot: they always want the newest row.
         let found = fenced(|| self.tree.get(&name[..], lsm_tree::SeqNo::MAX));
         let found =
             found.map_err(|fault| unreadable(&self.tree, &self.folder, &self.troubles, [&name, &name], &fault))?;
@@ -377,8 +382,12 @@ impl Tree for LsmTree {
                 match value {
                     Some(RowValue::Record(record)) => {
                         let bytes = record.encode();
-                        // The cache shares the row's bytes, not the read buffer that the value came in.
-                        cache.insert(name.clone(), Record::decode(bytes.clone()).expect("encoded just now"));
+                        // Decode again so that the cache shares the encoded bytes instead of keeping the client's read
+                        // buffer alive.
+                        cache.insert(
+                            name.clone(),
+                            Record::decode(bytes.clone()).expect("a record that was just encoded decodes"),
+                        );
                         tree.insert(name, bytes, applied.0);
                     }
                     Some(RowValue::Bytes(bytes)) => {
@@ -418,11 +427,11 @@ impl Tree for LsmTree {
         let write = || {
             for &number in &concerned {
                 if off.is_all {
-                    let loss = lost.remove(&number).expect("it is one of them");
+                    let loss = lost.remove(&number).expect("the id was taken from this map");
                     self.tree.remove(lost_name(number), at.0);
                     self.troubles.end_at(TroubleKind::Damaged, &loss.file);
                 } else {
-                    let loss = lost.get_mut(&number).expect("it is one of them");
+                    let loss = lost.get_mut(&number).expect("the id was taken from this map");
                     loss.written_off.extend(&off.partitions);
                     self.tree.insert(lost_name(number), loss.encode(), at.0);
                 }
@@ -435,7 +444,8 @@ impl Tree for LsmTree {
     }
 }
 
-/// What a row of this kind holds. Bytes that no record has are outside input, since a disk may return anything.
+/// Decodes the value of a row of this kind. An invalid record is an error rather than a panic, because a disk may
+/// return anything.
 fn decode(kind: RowKind, bytes: Bytes) -> Result<RowValue, StoreError> {
     if !kind.holds_records() {
         return Ok(RowValue::Bytes(Bytes::copy_from_slice(&bytes)));
@@ -497,7 +507,7 @@ mod tests {
         assert_eq!(tree.cut().unwrap(), LogPosition(3));
         assert_eq!(tree.get(&row("a")).unwrap(), Some(record(1, Some("one"))));
         assert_eq!(tree.get(&row("b")).unwrap(), Some(record(2, None)));
-        assert_eq!(tree.get(&boot()).unwrap(), bytes("x"), "all rows are of one cut");
+        assert_eq!(tree.get(&boot()).unwrap(), bytes("x"), "all rows come from the same flush");
     }
 
     #[test]
@@ -507,7 +517,7 @@ mod tests {
             let mut tree = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).unwrap();
             let rows = [("a", Some("one")), ("b", None), ("c", Some("two"))];
             apply(&mut tree, 3, &rows.map(|(name, value)| (row(name), Some(record(1, value)))));
-            // As the row was before.
+            // The old form of the row, without a key count.
             tree.tree.insert(APPLIED, 3u64.to_le_bytes(), 3);
             flush(&mut tree);
         }
@@ -560,7 +570,7 @@ mod tests {
         apply(&mut tree, 2, &[(row("a"), Some(record(2, Some("two")))), (row("b"), None)]);
         apply(&mut tree, 3, &[(row("aa"), Some(record(3, Some("three"))))]);
         assert!(tree.exchange_memtable());
-        // A flush that keeps what the moment sees, as the store asks it to.
+        // Flush while keeping shadowed rows, as the store does during a scan.
         let inner = tree.inner();
         inner.flush(&inner.get_flush_lock(), 0).unwrap();
         let then = moment.scan(row("").range, None, u32::MAX).unwrap();
@@ -585,7 +595,7 @@ mod tests {
             }
             let error = LsmTree::open(folder.path(), &OPTIONS, &Troubles::default()).err().unwrap();
             assert!(matches!(error, TreeOpenError::Format { theirs: found } if found == theirs), "{error}");
-            let words = format!("it is written in format {theirs} and this version reads format {FORMAT}");
+            let words = format!("it has format {theirs}, but this release reads format {FORMAT}");
             assert!(error.to_string().starts_with(&words), "{error}");
         }
     }

@@ -1,13 +1,13 @@
-//! The format marker: the file `FORMAT` in a data directory names the formats of its log and its tree.
+//! The format marker: the file `FORMAT` in a data directory records the formats of its WAL and its tree.
 //!
-//! A node reads the marker before it writes anything, and refuses a directory whose marker it does not know. Releases
+//! A node reads the marker before it writes anything, and rejects a directory whose marker it does not know. Releases
 //! up to c59d46f wrote no marker, so without one the formats are read from the files themselves.
 //!
 //! A release that introduces a format must do two things, durably, before it writes anything in that format:
 //!
 //! 1. Replace the marker.
-//! 2. Move the log elsewhere and put a regular file named `log` in its place. Releases 303aaef and c59d46f ignore the
-//!    marker, but they stop without writing when they cannot make that directory.
+//! 2. Move the WAL elsewhere and put a regular file named `log` in its place. Releases 303aaef and c59d46f ignore the
+//!    marker, but they stop without writing when they cannot create that directory.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,10 +18,10 @@ use crate::disk::{DirectoryError, is_passing};
 use crate::lsm;
 
 const FILE: &str = "FORMAT";
-/// How much of an unknown marker is read and shown.
+/// Maximum bytes of an unknown marker that are read and shown.
 const BYTES_MAX: u64 = 256;
 
-/// Refuses a data directory that has an unknown marker.
+/// Rejects a data directory that has an unknown marker.
 pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
     let path = data_dir.join(FILE);
     let mut found = Vec::new();
@@ -42,12 +42,12 @@ pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
     }
 }
 
-/// Whether a data directory has a marker, known or not.
+/// Returns whether a data directory has a marker, known or not.
 pub(super) fn exists(data_dir: &Path) -> bool {
     data_dir.join(FILE).exists()
 }
 
-/// Writes the marker into a data directory that was opened in the current formats, unless it has one.
+/// Writes the marker into a data directory that was opened in the current formats, unless it already has one.
 pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
     let (path, unfinished) = (data_dir.join(FILE), data_dir.join(format!("{FILE}-new")));
     if exists(data_dir) {
@@ -67,7 +67,7 @@ pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
     }
 }
 
-/// The marker of the formats that this release writes.
+/// Returns the marker text for the formats that this release writes.
 pub(super) fn current() -> String {
     format!("log {}, tree {}", quorate_core::storage::wal::FORMAT, lsm::FORMAT)
 }

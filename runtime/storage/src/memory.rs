@@ -1,10 +1,11 @@
-//! `engine = "memory"`: rows in memory and no log, for comparison with stores that keep nothing on disk.
+//! The memory engine (`engine = "memory"`): rows in memory without a WAL, for comparison with stores that keep nothing
+//! on disk.
 //!
-//! A slate, wiped with the process. Every operation ends at once. A node that restarts on it has lost its identity
-//! together with its data; its peers recognise that and refuse it, as they would refuse a wiped disk.
+//! Every operation completes immediately, and all data is lost when the process exits. A restarted node has lost its
+//! identity together with its data, so its peers refuse it like a node with a wiped disk.
 //!
-//! Rows are found by their hash: in a sorted map of 100,000 keys that begin alike, comparing them was a fifth of all that a
-//! write cost. Their order is made when somebody scans.
+//! Rows are kept in a hash map, and are sorted only when a scan needs it. In a sorted map of 100,000 keys with a common
+//! prefix, key comparisons would be a fifth of the cost of a write.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -16,14 +17,14 @@ use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowRange, RowValue};
 use quorate_core::types::version::Content;
 
-/// A value that is longer has a read buffer of its own and is kept as it came; a shorter one is copied out of the
-/// buffer that it shares with other requests.
+/// A longer value has its own read buffer and is stored without copying. A shorter one is copied out of the buffer that
+/// it shares with other requests.
 const COPY_BELOW: usize = 16 * 1024;
 
-/// So many names of rows may wait to be sorted, however few rows there are.
+/// Number of unsorted row keys that is always tolerated, however few rows there are.
 const UNSORTED_MIN: usize = 1_024;
 
-/// See the module's page.
+/// The memory engine. See the module documentation.
 #[derive(Default)]
 pub struct MemoryStore {
     rows: Rows,
@@ -32,31 +33,31 @@ pub struct MemoryStore {
 #[derive(Default)]
 struct Rows {
     held: HashMap<Row, RowValue>,
-    /// The names of all that are held, but for those in `unsorted`.
+    /// The sorted keys of all rows, except those in `unsorted`.
     order: BTreeSet<Row>,
-    /// Rows that have come since `order` was made; some may have gone again.
+    /// Keys inserted since `order` was last updated. Some may have been deleted again.
     unsorted: Vec<Row>,
     applied: LogPosition,
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     keys: u64,
 }
 
 impl MemoryStore {
-    /// Carries out an operation.
+    /// Executes an operation.
     pub fn submit(&mut self, mut op: StoreOp) -> StoreOutcome {
         let mut scans = matches!(op, StoreOp::Scan { .. });
         if let StoreOp::Apply { steps } = &mut op {
             std::iter::once(&mut steps.first).chain(&mut steps.more).for_each(detach);
             scans = steps.iter().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Expire { .. }));
         }
-        // Rows that come and go again must not fill the memory.
+        // Also sort when `unsorted` grows large, so that rows that are inserted and deleted cannot fill the memory.
         if scans || self.rows.unsorted.len() > 2 * self.rows.held.len() + UNSORTED_MIN {
             self.rows.sort();
         }
         carry_out(&mut self.rows, op)
     }
 
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.rows.keys
     }
@@ -75,7 +76,7 @@ impl Tree for Rows {
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
-        assert!(self.unsorted.is_empty(), "whoever scans sorts first");
+        assert!(self.unsorted.is_empty(), "the keys must be sorted before a scan");
         let mut piece = Piece::default();
         let from = match after {
             Some(after) => Bound::Excluded(range.row(after.clone())),
@@ -115,7 +116,7 @@ impl Tree for Rows {
     }
 }
 
-/// What is kept for long keeps no read buffer alive.
+/// Copies the bytes of a step, so that stored data does not keep a read buffer alive.
 fn detach(step: &mut Step) {
     let own = |row: &mut Row| row.key = Bytes::copy_from_slice(&row.key);
     match step {

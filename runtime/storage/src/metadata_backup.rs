@@ -1,9 +1,9 @@
-//! A second copy of what the tree must not lose: who this node is, and how far the tree had come.
+//! The metadata backup: a second copy of the node's own rows and of the tree's flushed position.
 //!
-//! The card in the wallet of somebody who may lose his memory. Records of keys have other homes; the rows about the node
-//! itself (its identity, boots, leases, peers, and what it has lost) have none. They are few and small, so before each
-//! flush they are written here as well, with the position that they stand for. A tree that comes up with less than that
-//! position has been damaged or exchanged, whatever it says itself.
+//! Client records are replicated on other nodes, but the rows that describe this node (its identity, boots, leases,
+//! peers and data losses) are not. They are few and small, so they are also written here before each flush, together
+//! with the WAL position that the flush covers. A tree that comes up behind this position has been corrupted or
+//! replaced, even if it looks consistent.
 
 use quorate_core::types::id::LogPosition;
 use std::io;
@@ -16,27 +16,27 @@ use crate::atomic_file::{self, Magic};
 
 const MAGIC: &Magic = b"QLEDGER1";
 
-/// See the module's page.
+/// The contents of the metadata backup. See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ledger {
-    /// The tree had everything up to here when this was written, or was about to.
+    /// The WAL position up to which the tree was flushed, or was about to be, when this was written.
     pub(super) cut: LogPosition,
-    /// The node's own rows: name and value.
+    /// The node's own rows, as key and value.
     pub(super) own: Vec<(Bytes, Bytes)>,
 }
 
-/// Where it stands, beside the tree.
+/// Returns the path of the backup file, next to the tree's directory.
 pub(super) fn path(tree: &Path) -> PathBuf {
     tree.with_extension("ledger")
 }
 
 impl Ledger {
-    /// What was written last. None where there is none, or none that can be trusted.
+    /// Reads the backup. Returns `None` if it is missing or corrupt.
     pub(super) fn read(tree: &Path) -> Option<Self> {
         atomic_file::read(&path(tree), MAGIC)
     }
 
-    /// Replaces the file, durably.
+    /// Atomically and durably replaces the backup file.
     pub(super) fn write(&self, tree: &Path) -> io::Result<()> {
         atomic_file::replace(&path(tree), MAGIC, self)
     }
@@ -62,7 +62,7 @@ mod tests {
             fs::write(path(&tree), damaged).unwrap();
             assert_eq!(Ledger::read(&tree), None, "byte {at}");
             fs::write(path(&tree), &whole[..at]).unwrap();
-            assert_eq!(Ledger::read(&tree), None, "{at} bytes");
+            assert_eq!(Ledger::read(&tree), None, "truncated to {at} bytes");
         }
     }
 }

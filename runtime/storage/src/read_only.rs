@@ -1,8 +1,8 @@
-//! Read-only views of a log and a tree.
+//! Read-only views of a WAL and an LSM tree.
 //!
-//! Opening either one normally writes to it: log recovery seals the tail, and the LSM library deletes the files that
-//! its manifest does not list. These views take no lock and leave every file as it is, so they are safe on the data
-//! directory of a running node. What they read there may be out of date or inconsistent.
+//! Opening either one normally writes to it: WAL recovery seals the tail, and the LSM library deletes the files that
+//! its manifest does not list. These views take no lock and modify no file, so they are safe on the data directory of a
+//! running node. What they read there may be out of date or inconsistent.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -15,14 +15,15 @@ use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 use crate::disk::{DirectoryError, segment_of};
 use crate::recovery::{StartError, TABLES, is_table, is_tree_file};
 
-/// The segments in a directory as a [`Disk`] that discards all changes. A missing directory is an empty log.
+/// The segments in a directory, as a [`Disk`] that discards all changes. A missing directory is an empty WAL.
 pub(super) struct LogView {
     folder: PathBuf,
     /// The cause of the last [`DiskError`].
     failure: Option<DirectoryError>,
 }
 
-/// A temporary folder of symbolic links to the files of a tree. The library deletes links there, never the files.
+/// A temporary directory of symbolic links to the files of a tree. The library can delete only the links, never the
+/// files.
 pub(super) struct TreeView {
     folder: PathBuf,
 }
@@ -32,7 +33,8 @@ impl LogView {
         Self { folder: folder.to_owned(), failure: None }
     }
 
-    /// Replaces an error by its cause if reading this log failed, since [`DiskError`] names neither file nor reason.
+    /// Replaces `error` with its underlying cause if a read of this WAL failed, because [`DiskError`] names neither the
+    /// file nor the reason.
     pub(super) fn explain(&mut self, error: impl Into<StartError>) -> StartError {
         self.failure.take().map_or_else(|| error.into(), StartError::Directory)
     }
@@ -90,19 +92,19 @@ impl Disk for LogView {
 }
 
 impl TreeView {
-    /// Links the files of the tree in `tree`. A missing tree gives an empty folder.
+    /// Links the files of the tree in `tree`. A missing tree yields an empty directory.
     pub(super) fn of(tree: &Path) -> Result<Self, DirectoryError> {
         let failed = |operation, path: &Path| {
             let path = path.to_owned();
             move |source| DirectoryError::Io { operation, path, source }
         };
         let temporary = std::env::temp_dir();
-        let view = Self::create_in(&temporary).map_err(failed("make a temporary folder in", &temporary))?;
+        let view = Self::create_in(&temporary).map_err(failed("create a temporary directory in", &temporary))?;
         view.link(tree).map_err(failed("read", tree))?;
         Ok(view)
     }
 
-    /// The folder to open in place of the tree's own.
+    /// Returns the directory to open in place of the tree's own.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
@@ -117,7 +119,7 @@ impl TreeView {
         let tree = std::path::absolute(tree)?;
         for name in names_in(&tree)? {
             if is_tree_file(&name) && tree.join(&name).is_file() {
-                // Copied: they are small, and a running node replaces them.
+                // Copy these instead of linking: they are small, and a running node replaces them.
                 fs::copy(tree.join(&name), self.folder.join(&name))?;
             }
         }
@@ -134,12 +136,12 @@ impl TreeView {
 
 impl Drop for TreeView {
     fn drop(&mut self) {
-        // What is left behind is a few links in the system's temporary folder.
+        // A failure leaves only a few links in the system's temporary directory.
         let _ = fs::remove_dir_all(&self.folder);
     }
 }
 
-/// The names of the entries of a folder; none if it does not exist.
+/// Returns the names of a directory's entries, or none if it does not exist.
 pub(super) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),

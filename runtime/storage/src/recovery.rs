@@ -1,19 +1,20 @@
-//! Opening a tree that may not be what it was.
+//! Startup recovery of the LSM tree.
 //!
-//! Somebody comes home and looks at each room before going to bed. A tree that the library cannot open, or that has less
-//! than its ledger says, is damaged, exchanged or gone; whichever it is, the node must neither end over it again and again
-//! nor show what lies below the hole. Nor does a tree stay as it is of which a table was found to be damaged while it served, if
-//! other nodes have copies of all that it holds: they bring back only what was given up. In this order:
+//! A tree that the library cannot open, or that is behind its metadata backup, is corrupt, replaced or missing. The
+//! node must then neither crash in a loop nor serve the stale rows that the lost data shadowed. A tree is also repaired
+//! if a table was found corrupt at runtime and all keyspaces are replicated, because other nodes restore only data that
+//! has been declared lost. The options, in order:
 //!
-//! 1. The log still has every record from the first one on: a new tree is made from it, and nothing is lost.
-//! 2. Some tables are whole and it is known what the others may have held: a new tree is made of them that *refuses* the
-//!    rest, row by row and durably (`salvage`).
-//! 3. The ledger has the node's own rows: a new tree is made that holds them and refuses every other row. In both cases
-//!    the node stays up and serves its clients from the other homes; what it refuses are lost replicas.
-//! 4. Nothing of these: the node must not start, and says which file is to blame.
+//! 1. The WAL still has every record from the first: a new tree is built from it, and nothing is lost.
+//! 2. Some tables are intact and the row ranges of the others are known: a new tree is built from the intact ones, and
+//!    durably marks those ranges as lost (`salvage`).
+//! 3. The metadata backup has the node's own rows: a new tree holds them and marks every other row as lost. In this
+//!    case and the previous one, the node stays up and serves its clients from the other replicas, and the affected
+//!    local replicas count as lost.
+//! 4. None of these apply: the node must not start, and reports which file is at fault.
 //!
-//! The tree that was found is set aside as `tree.damaged`, never deleted before the next one takes its place there. A
-//! new tree is whole on disk before it gets the name, so a crash at any moment leaves one of the two.
+//! The old tree is set aside as `tree.damaged`, and is deleted only when the next damaged tree takes its place. A new
+//! tree is complete on disk before it is renamed into place, so a crash at any point leaves one of the two.
 
 use quorate_core::types::id::LogPosition;
 use std::fs;
@@ -37,45 +38,46 @@ use crate::metadata_backup::Ledger;
 use crate::salvage::{aside, clear, give_up_old_names, salvage};
 use crate::table_index::{self, Catalogue};
 
-/// What a disk store is built from.
+/// Options of the disk engine.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
-    /// Sizes of the log.
+    /// Options of the WAL.
     pub log: wal::Options,
-    /// Sizes of the tree.
+    /// Options of the LSM tree.
     pub tree: LsmOptions,
-    /// A memtable that is larger is exchanged and flushed.
+    /// Size above which the memtable is sealed and flushed.
     pub memtable_bytes: u64,
-    /// The log never grows beyond this: the tree is flushed before, and if the flush is not done in time, writes wait.
+    /// Maximum size of the WAL. The tree is flushed before it is reached, and writes stall if the flush does not finish
+    /// in time.
     pub log_bytes_max: u64,
-    /// Writes are refused while more of the disk is used, in percent; with 100 once something does not fit.
+    /// Disk usage in percent above which writes are rejected. With 100, they are rejected only once the disk is full.
     pub full_percent: u8,
 }
 
-/// Why a store could not be opened. Nothing that was readable before has been changed.
+/// A failure to open a store. No previously readable data has been modified.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The tree could not.
-    #[error("the tree in {folder} cannot be opened: {error}")]
+    /// The tree could not be opened.
+    #[error("cannot open the LSM tree in {folder}: {error}")]
     Tree {
-        /// Where.
+        /// The tree's directory.
         folder: String,
-        /// Why.
+        /// The cause.
         error: TreeOpenError,
     },
-    /// The log could not, or the two do not fit.
+    /// The WAL could not be opened, or it does not match the tree.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// A folder could not be used.
+    /// A directory could not be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// No thread.
-    #[error("a storage thread cannot be started: {0}")]
+    /// A worker thread could not be started.
+    #[error("cannot start a storage thread: {0}")]
     Thread(std::io::Error),
 }
 
 impl StartError {
-    /// Whether the files are not what was written, so that no further start will do better.
+    /// Returns whether the files are corrupt, so that restarting will not help.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Store(error) => {
@@ -87,7 +89,7 @@ impl StartError {
         }
     }
 
-    /// Whether it will work again once there is room on the disk.
+    /// Returns whether the error will go away once there is free disk space.
     pub fn is_for_want_of_room(&self) -> bool {
         match self {
             Self::Store(error) => *error == OpenError::Log(wal::OpenError::Disk(DiskError::Full)),
@@ -100,10 +102,10 @@ impl StartError {
 
 /// The library's file that names the current version of the tree.
 pub(super) const CURRENT: &str = "current";
-/// The library's folder of tables.
+/// The library's directory of tables.
 pub(super) const TABLES: &str = "tables";
 
-/// Opens the store in `folder` and on `disk`, mended where it can be.
+/// Opens the store from the tree in `folder` and the WAL on `disk`, repairing the tree if necessary and possible.
 pub(super) fn open<D: Disk>(
     disk: &mut D,
     folder: &Path,
@@ -116,11 +118,11 @@ pub(super) fn open<D: Disk>(
     let fault = match settle(folder).map_err(Fault::from).and_then(|()| is_sound()) {
         Ok(()) => match plainly(disk, folder, options, troubles) {
             Ok((had, store, opened)) => {
-                // A crash in a flush leaves a tree behind its ledger, and then the log has the rest.
+                // A crash during a flush leaves the tree behind its metadata backup, but then the WAL has the rest.
                 if had >= cut || (opened.lost.is_empty() && opened.recovered >= cut) {
                     return Ok((store, opened));
                 }
-                Fault::damaged(format!("it stands for record {had}, and it had come to record {cut}"))
+                Fault::damaged(format!("it ends at record {had}, but had reached record {cut}"))
             }
             Err(error) => fault_of(error)?,
         },
@@ -129,7 +131,7 @@ pub(super) fn open<D: Disk>(
     if fault.kind != FaultKind::Damaged {
         return Err(start_error(folder, fault));
     }
-    error!(ev = "disk.corrupt", "the tree in {} cannot be used: {fault}", folder.display());
+    error!(ev = "disk.corrupt", "the LSM tree in {} is unusable: {fault}", folder.display());
     let new = folder.with_extension("new");
     if !from_log(disk, folder, &new, cut, options)? {
         let Some(ledger) = &ledger else { return Err(start_error(folder, fault)) };
@@ -143,7 +145,7 @@ pub(super) fn open<D: Disk>(
     plainly(disk, folder, options, troubles).map(|(_, store, opened)| (store, opened))
 }
 
-/// Opens it as it is. Also returns the position that the tree stood for by itself.
+/// Opens the store without any repair. Also returns the tree's position before the WAL was replayed.
 fn plainly<D: Disk>(
     disk: &mut D,
     folder: &Path,
@@ -153,17 +155,20 @@ fn plainly<D: Disk>(
     let failed = |error| StartError::Tree { folder: folder.display().to_string(), error };
     let tree = LsmTree::open(folder, &options.tree, troubles).map_err(failed)?;
     let had = tree.cut().map_err(OpenError::Tree)?;
-    // What is there now is what a start may find damaged next time. Without room for it that would cost more keys.
+    // Refresh the table index in case the next start finds corruption. If it cannot be written, such a loss only covers
+    // more keys.
     let _ = Catalogue::of(&tree.inner(), had, Catalogue::read(folder).as_ref()).map(|now| now.write(folder));
     let (store, opened) = Store::open(disk, tree, options.log.clone())?;
     Ok((had, store, opened))
 }
 
-/// What is wrong with the tree, if it is the tree.
+/// Returns the fault if the error concerns the tree, and the error itself otherwise.
 fn fault_of(error: StartError) -> Result<Fault, StartError> {
     match error {
         StartError::Tree { error: TreeOpenError::Fault(fault), .. } => Ok(fault),
-        StartError::Store(OpenError::Tree(StoreError::Corrupt)) => Ok(Fault::damaged("rows of it cannot be read")),
+        StartError::Store(OpenError::Tree(StoreError::Corrupt)) => {
+            Ok(Fault::damaged("some of its rows cannot be read"))
+        }
         other => Err(other),
     }
 }
@@ -172,8 +177,8 @@ pub(super) fn start_error(folder: &Path, fault: Fault) -> StartError {
     StartError::Tree { folder: folder.display().to_string(), error: TreeOpenError::Fault(fault) }
 }
 
-/// Makes a whole tree from the log alone. False where the log does not reach back to its first record, or not to where
-/// the tree had been.
+/// Builds a complete tree from the WAL alone. Returns false if the WAL does not start at the first record, or ends
+/// before the position that the old tree had reached.
 fn from_log<D: Disk>(
     disk: &mut D,
     folder: &Path,
@@ -182,7 +187,7 @@ fn from_log<D: Disk>(
     options: &DiskOptions,
 ) -> Result<bool, StartError> {
     clear(new).map_err(|error| start_error(new, error.into()))?;
-    // What is met on the way is told when the tree is opened under its own name.
+    // Discard alarms here: they are raised again when the tree is opened under its final name.
     let board = Troubles::default();
     let (_, mut store, opened) = plainly(disk, new, options, &board)?;
     let recovered = opened.recovered;
@@ -195,13 +200,13 @@ fn from_log<D: Disk>(
     warn!(
         ev = "disk.corrupt",
         records = opened.replayed,
-        "{} was made anew from the log; nothing is lost",
+        "rebuilt {} from the WAL; no data was lost",
         folder.display()
     );
     Ok(true)
 }
 
-/// Makes a tree that holds the node's own rows and refuses all others.
+/// Builds a tree that holds the node's own rows and marks all others as lost.
 fn refusing(
     folder: &Path,
     new: &Path,
@@ -220,7 +225,7 @@ fn refusing(
     Tender::new(tree.inner(), new, &board).flush(ledger, 0).map_err(|fault| start_error(new, fault))
 }
 
-/// The new tree takes the name of the old one, which is set aside.
+/// Sets the old tree aside and renames the new one into its place.
 fn exchange(folder: &Path, new: &Path) -> io::Result<()> {
     if fs::symlink_metadata(folder).is_ok() {
         clear(&aside(folder))?;
@@ -231,8 +236,8 @@ fn exchange(folder: &Path, new: &Path) -> io::Result<()> {
     sync_folder(folder)
 }
 
-/// Finishes an exchange that a crash has interrupted, and sets aside what the library would stumble over: names that it
-/// never gives, as a file manager, a backup or a hand leaves them.
+/// Finishes a tree replacement that a crash interrupted, and sets aside foreign files that would confuse the library,
+/// such as those left by a file manager, a backup tool or an operator.
 fn settle(folder: &Path) -> io::Result<()> {
     let new = folder.with_extension("new");
     if fs::symlink_metadata(folder).is_err() && new.join(CURRENT).exists() && aside(folder).exists() {
@@ -242,12 +247,12 @@ fn settle(folder: &Path) -> io::Result<()> {
     set_aside(folder, &folder.join(TABLES), is_table)
 }
 
-/// Whether the library gives this name to a file in its folder of tables.
+/// Returns whether `name` is a valid file name in the library's directory of tables.
 pub(super) fn is_table(name: &str) -> bool {
     name.parse::<u64>().is_ok()
 }
 
-/// Whether the library gives this name to an entry of a tree's folder.
+/// Returns whether `name` is one that the library uses in a tree's directory.
 pub(super) fn is_tree_file(name: &str) -> bool {
     let is_version = name.strip_prefix('v').is_some_and(is_table);
     [CURRENT, TABLES, "blobs"].contains(&name) || is_version || name.starts_with(".tmp")
@@ -261,7 +266,7 @@ fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        // A folder where a table belongs is none.
+        // A directory among the tables is foreign, whatever its name.
         let is_folder = folder != tree && entry.file_type()?.is_dir();
         if name.to_str().is_some_and(&is_ours) && !is_folder {
             continue;
@@ -269,14 +274,19 @@ fn set_aside(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::
         let strangers = tree.with_extension("strangers");
         fs::create_dir_all(&strangers)?;
         let mut to = (0..).map(|number| strangers.join(format!("{number}-{}", name.to_string_lossy())));
-        let to = to.find(|to| fs::symlink_metadata(to).is_err()).expect("there are more numbers than files");
+        let to = to.find(|to| fs::symlink_metadata(to).is_err()).expect("some number is unused");
         fs::rename(entry.path(), &to)?;
-        warn!(ev = "disk.corrupt", "{} is no file of the tree: moved to {}", entry.path().display(), to.display());
+        warn!(
+            ev = "disk.corrupt",
+            "{} does not belong to the LSM tree; moved it to {}",
+            entry.path().display(),
+            to.display()
+        );
     }
     Ok(())
 }
 
-/// Whether a table is not what was written, where that was noted and other nodes can bring back what it held.
+/// Verifies the checksums of all tables, if corruption was recorded earlier and other nodes can restore the data.
 fn check_tables(folder: &Path, ledger: Option<&Ledger>) -> Result<(), Fault> {
     if !table_index::is_suspected(folder) || !ledger.is_some_and(has_copies_elsewhere) {
         return Ok(());
@@ -285,14 +295,14 @@ fn check_tables(folder: &Path, ledger: Option<&Ledger>) -> Result<(), Fault> {
     for table in catalogue.runs.iter().flatten() {
         let path = table_path(folder, table.table);
         if checksum_of(&path)? != table.checksum {
-            return Err(Fault::damaged(format!("{}: it is not what was written", path.display())));
+            return Err(Fault::damaged(format!("{}: checksum mismatch", path.display())));
         }
     }
     table_index::acquit(folder);
     Ok(())
 }
 
-/// Whether every key that this node keeps has homes beside it.
+/// Returns whether every keyspace has more than one replica.
 fn has_copies_elsewhere(ledger: &Ledger) -> bool {
     let identity = ledger.own.iter().find_map(|(_, value)| match Fact::decode(value) {
         Some(Fact::Identity(identity)) => Some(identity),
@@ -301,25 +311,26 @@ fn has_copies_elsewhere(ledger: &Ledger) -> bool {
     identity.is_some_and(|identity| identity.founding.keyspaces().iter().all(|keyspace| keyspace.n > 1))
 }
 
-/// The library writes a checksum of the list of tables and never looks at it; a wrong list is a wrong tree.
+/// Verifies the checksum of the manifest (the list of tables). The library writes it but never checks it, and a wrong
+/// manifest means a wrong tree.
 pub(super) fn check_manifest(folder: &Path) -> Result<(), Fault> {
     let named = match fs::read(folder.join(CURRENT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // Tables without a list of them: the library would begin anew over them.
+            // With tables but no manifest, the library would create a new tree and discard them.
             let has_tables = fs::read_dir(folder.join(TABLES)).is_ok_and(|mut tables| tables.next().is_some());
             return if has_tables { Err(Fault::damaged(format!("{CURRENT} is missing"))) } else { Ok(()) };
         }
         named => named?,
     };
     let parts = || Some((named.first_chunk::<8>()?, named.get(8..)?.first_chunk::<16>()?));
-    let Some((version, sum)) = parts() else { return Err(Fault::damaged(format!("{CURRENT} is cut short"))) };
+    let Some((version, sum)) = parts() else { return Err(Fault::damaged(format!("{CURRENT} is truncated"))) };
     let name = format!("v{}", u64::from_le_bytes(*version));
     let list = fs::read(folder.join(&name)).map_err(|error| {
         let fault = Fault::from(error);
         Fault { reason: format!("{name}: {}", fault.reason), ..fault }
     })?;
     if xxh3_128(&list).to_le_bytes() != *sum {
-        return Err(Fault::damaged(format!("{name} or {CURRENT}: the checksum does not fit")));
+        return Err(Fault::damaged(format!("{name} or {CURRENT}: checksum mismatch")));
     }
     Ok(())
 }

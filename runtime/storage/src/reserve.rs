@@ -1,8 +1,9 @@
-//! Room that is kept for the time when there is none.
+//! The space reserve: disk space held back so that the node can still make progress on a full disk.
 //!
-//! A reserve canister. A file that nobody reads stands beside the data. When the disk is full it is given up, and what it held
-//! carries the flush that frees the log, deletions and the node's own leases; writes of clients are refused until it can
-//! be filled again. So the disk never fills to the last byte with data that cannot even be deleted.
+//! The reserve is an otherwise unused file next to the data. When the disk is full, the file is deleted. The freed
+//! space allows the flush that releases WAL segments, deletes, and the node's own leases, while client writes are
+//! rejected until the reserve can be allocated again. The disk therefore never fills up so completely that data cannot
+//! even be deleted.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -10,36 +11,36 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::is_passing;
 
-/// How much room there is on a file system.
+/// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes that this process may still use.
+    /// Bytes available to this process.
     pub free_bytes: u64,
-    /// Bytes in all.
+    /// Total size in bytes.
     pub total_bytes: u64,
 }
 
 impl Space {
-    /// Of the file system that holds this folder.
+    /// Measures the file system that holds `folder`.
     pub(super) fn around(folder: &Path) -> Option<Self> {
         let found = rustix::fs::statvfs(folder).ok()?;
         Some(Self { free_bytes: found.f_bavail * found.f_frsize, total_bytes: found.f_blocks * found.f_frsize })
     }
 
-    /// Whether more of it is used than so many percent. Never beyond 100, nor where nothing is known.
+    /// Returns whether usage exceeds `percent`. Always false for 100, and if the space is unknown.
     pub(super) fn is_used_beyond(self, percent: u8) -> bool {
         u128::from(self.total_bytes.saturating_sub(self.free_bytes)) * 100
             > u128::from(self.total_bytes) * u128::from(percent)
     }
 
-    /// Whether a warning is due: a twentieth more, and writes are refused from `full_percent` on. With no such mark less
-    /// than a twentieth is left, and less than would last for a while anyway.
+    /// Returns whether to warn about low space: usage is within 5 percentage points of `full_percent`, at which writes
+    /// are rejected. If that is 100, the free space must also be less than 64 times the reserve.
     pub(super) fn is_low(self, full_percent: u8, reserve_bytes: u64) -> bool {
         self.is_used_beyond(full_percent - 5) && (full_percent < 100 || self.free_bytes < 64 * reserve_bytes)
     }
 }
 
-/// The file.
+/// The reserve file.
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,
@@ -51,22 +52,22 @@ impl Reserve {
         Self { path: tree.with_extension("reserve"), bytes }
     }
 
-    /// Makes sure that it is there, whole.
+    /// Ensures that the reserve exists at its full size.
     ///
     /// # Errors
-    /// There is no room for it; then it takes none.
+    /// Fails if there is not enough space. The reserve then takes none.
     pub(super) fn fill(&self) -> io::Result<()> {
         if fs::metadata(&self.path).is_ok_and(|found| found.len() == self.bytes) {
             return Ok(());
         }
-        // Asking costs nothing; filling a full disk takes room from others for a moment.
+        // Check first: that is cheap, whereas allocating on a nearly full disk briefly takes space from other writers.
         let folder = self.path.parent().unwrap_or(Path::new("."));
         if Space::around(folder).is_some_and(|space| space.free_bytes < self.bytes + self.bytes / 4) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         match self.allocate() {
-            // A limit of this process on the length of files is no lack of space, and neither is a file system that can
-            // set nothing aside: there the question above is all there is.
+            // Neither a file size limit on this process nor a file system without `fallocate` means a lack of space. In
+            // those cases, rely on the check above.
             Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::Unsupported) => Ok(()),
             Err(error) => {
                 self.give_up();
@@ -76,19 +77,19 @@ impl Reserve {
         }
     }
 
-    /// Sets the room aside without writing to it: so many zeros would hold up the next syncs of the log.
+    /// Allocates the space without writing it, because writing that many zeros would delay the next WAL syncs.
     fn allocate(&self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(&self.path)?;
         Ok(rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, self.bytes)?)
     }
 
-    /// Gives the room back.
+    /// Releases the reserved space.
     pub(super) fn give_up(&self) {
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
             && !is_passing(&error)
         {
-            quorate_console::debug!("the reserve cannot be removed: {error}");
+            quorate_console::debug!("cannot remove the space reserve: {error}");
         }
     }
 }
@@ -101,7 +102,10 @@ mod tests {
     fn marks_stand_before_the_end_of_the_disk() {
         let with_free = |free_bytes| Space { free_bytes, total_bytes: 1_000 };
         assert!(with_free(99).is_used_beyond(90) && !with_free(100).is_used_beyond(90));
-        assert!(with_free(149).is_low(90, 0) && !with_free(150).is_low(90, 0), "a twentieth before");
+        assert!(
+            with_free(149).is_low(90, 0) && !with_free(150).is_low(90, 0),
+            "the warning comes 5 percentage points earlier"
+        );
         assert!(!with_free(0).is_used_beyond(100) && !Space::default().is_used_beyond(50));
         assert!(with_free(49).is_low(100, 1) && !with_free(50).is_low(100, 1) && !with_free(49).is_low(100, 0));
     }
@@ -120,6 +124,6 @@ mod tests {
         reserve.give_up();
         let huge = Reserve::beside(&tree, u64::MAX / 4);
         assert_eq!(huge.fill().unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert!(!path.exists(), "what does not fit takes nothing");
+        assert!(!path.exists(), "a reserve that does not fit leaves no file");
     }
 }

@@ -1,8 +1,7 @@
-//! A new tree of the tables that are whole, when the library cannot open the old one for the sake of some that are not.
+//! Salvage: builds a new tree from the intact tables when corrupt ones prevent the library from opening the old tree.
 //!
-//! A fleet that goes on without the ships it has lost, and strikes them from no chart. Tables that are whole get a second
-//! name in the new tree (a hard link, so nothing is copied); what the others may have held is lost and refused there, row
-//! by row, durably. Nothing of the old tree is changed.
+//! Intact tables are hard-linked into the new tree, so nothing is copied. The row ranges that the other tables may have
+//! held are durably marked as lost there. The old tree is not modified.
 
 use std::fs;
 use std::io;
@@ -20,11 +19,11 @@ use crate::lsm::{self, LsmOptions, LsmTree};
 use crate::metadata_backup::Ledger;
 use crate::table_index::{Catalogue, Entry};
 
-/// Makes the new tree in `new`, which is empty. False where no single table is to blame, or nobody knows what the tree
-/// consisted of.
+/// Builds the new tree in the empty directory `new`. Returns false if no individual table is corrupt, or if the old
+/// tree has no valid table index.
 pub(super) fn salvage(old: &Path, new: &Path, ledger: &Ledger, options: &LsmOptions) -> Result<bool, Fault> {
     let Some(catalogue) = Catalogue::read(old) else { return Ok(false) };
-    // The library opens some tables that are damaged inside. They are only to blame if all others are whole.
+    // The library can open some tables that are corrupt inside. Verify checksums only if all tables open.
     let lost = match take_over(old, new, &catalogue, options, false)? {
         None => take_over(old, new, &catalogue, options, true)?,
         lost => lost,
@@ -39,7 +38,7 @@ pub(super) fn salvage(old: &Path, new: &Path, ledger: &Ledger, options: &LsmOpti
     Ok(true)
 }
 
-/// Puts the tables that are whole into a new tree. Returns what the others may have held; None where there are none.
+/// Adds the intact tables to a new tree. Returns the row ranges of the corrupt ones, or `None` if all are intact.
 fn take_over(
     old: &Path,
     new: &Path,
@@ -50,7 +49,7 @@ fn take_over(
     clear(new)?;
     let tree = fenced(|| lsm::library(new, options).open())?;
     let (mut all_whole, mut lost) = (true, Vec::new());
-    // The oldest first: each run that comes hides those before it.
+    // Add the oldest run first, because each new run shadows the earlier ones.
     for run in catalogue.runs.iter().rev() {
         let mut whole = Vec::new();
         for entry in run {
@@ -70,7 +69,8 @@ fn take_over(
     Ok((!all_whole).then_some(lost))
 }
 
-/// What only a table of the node's own rows had is in the ledger.
+/// Returns the lost range of a table, or `None` if it held only the node's own rows, which the metadata backup
+/// restores.
 fn loss(old: &Path, entry: &Entry, fault: Fault) -> Option<Loss> {
     let (first, last) = entry.rows.clone()?;
     Some(Loss::new([first, last], table_path(&aside(old), entry.table), fault.reason))
@@ -79,10 +79,10 @@ fn loss(old: &Path, entry: &Entry, fault: Fault) -> Option<Loss> {
 fn take(old: &Path, new: &Path, entry: &Entry, tree: &AnyTree, is_thorough: bool) -> Result<Table, Fault> {
     let (from, to) = (table_path(old, entry.table), table_path(new, entry.table));
     if is_thorough && checksum_of(&from)? != entry.checksum {
-        return Err(Fault::damaged("its checksum does not fit: it is not what was written"));
+        return Err(Fault::damaged("checksum mismatch"));
     }
     fs::metadata(&from)?;
-    // Not every file system has second names.
+    // Not every file system supports hard links.
     if fs::hard_link(&from, &to).is_err() {
         fs::copy(&from, &to)?;
     }
@@ -98,12 +98,12 @@ fn open(path: &Path, entry: &Entry, tree: &AnyTree) -> lsm_tree::Result<Table> {
     if is_that { Ok(table) } else { Err(lsm_tree::Error::Unrecoverable) }
 }
 
-/// Where a tree is set aside that could not be used.
+/// Returns the path to which an unusable tree is set aside.
 pub(super) fn aside(folder: &Path) -> PathBuf {
     folder.with_extension("damaged")
 }
 
-/// Takes a folder away, if it is there.
+/// Removes a directory if it exists.
 pub(super) fn clear(folder: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -111,14 +111,14 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives up the old names of tables that the new tree has taken over: with two names none of them would ever be free.
+/// Removes the old hard links of tables that the new tree has adopted. Otherwise their space would never be freed.
 pub(super) fn give_up_old_names(tree: &Path) {
     let place = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     let Ok(tables) = fs::read_dir(aside(tree).join("tables")) else { return };
     for old in tables.filter_map(|entry| Some(entry.ok()?.path())) {
         let new = tree.join("tables").join(old.file_name().unwrap_or_default());
         if place(&old).is_some() && place(&old) == place(&new) {
-            // What stays takes room and harms nobody.
+            // A leftover link only wastes space.
             let _ = fs::remove_file(&old);
         }
     }

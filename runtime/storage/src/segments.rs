@@ -1,6 +1,7 @@
-//! The thread beside the syncs: makes and deletes segments of the log, and looks after room and directories.
+//! The segment allocator: a thread that creates and deletes WAL segments concurrently with syncs, and checks disk space
+//! and directories.
 //!
-//! A caretaker on his round. Nothing here decides: what he saw goes back to the store.
+//! It makes no decisions, and only reports its findings to the store.
 
 use std::path::PathBuf;
 
@@ -10,17 +11,17 @@ use quorate_core::storage::wal::{Disk, DiskError, Prepare, SegmentId};
 use crate::disk::{Claim, DirectoryError};
 use crate::reserve::{Reserve, Space};
 
-/// What the second disk handle is for.
+/// A job for the segment allocator.
 pub(super) enum Upkeep {
     Prepare(Prepare),
     Delete(SegmentId),
-    /// Is there room, are these still our directories, and is what a restart reads still there? With `refill` the reserve
-    /// is filled again if it can be.
+    /// Checks the free space, that the directories have not been replaced, and that the `segments` a restart would read
+    /// still exist. With `refill`, also restores the space reserve if possible.
     Look {
         refill: bool,
         segments: Vec<SegmentId>,
     },
-    /// The reserve is needed.
+    /// Releases the space reserve, because the disk is full.
     GiveUpReserve,
 }
 
@@ -30,17 +31,17 @@ pub(super) enum UpkeepEnd {
     Done,
 }
 
-/// How it stands with the reserve.
+/// The state of the space reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReserveState {
     Whole,
-    /// It is not to be filled now.
+    /// Released, and no refill was requested.
     GivenUp,
-    /// There is no room for it.
+    /// There is not enough space to refill it.
     Refused,
 }
 
-/// What the second disk handle's thread looks after.
+/// The state of the segment allocator thread, which owns the second disk handle.
 pub(super) struct Keeper<D> {
     pub(super) disk: D,
     pub(super) folder: PathBuf,
@@ -54,8 +55,8 @@ impl<D: Disk> Keeper<D> {
             Upkeep::Prepare(prepare) => return UpkeepEnd::Prepared(prepare.carry_out(&mut self.disk)),
             Upkeep::Delete(segment) => {
                 if let Err(error) = self.disk.delete(segment) {
-                    // It holds nothing that is needed; the next start releases it again.
-                    warn!(ev = "disk.error", %segment, %error, "a log segment that is no longer needed could not be deleted");
+                    // The segment holds no needed data, and the next start releases it again.
+                    warn!(ev = "disk.error", %segment, %error, "cannot delete an obsolete WAL segment");
                 }
             }
             Upkeep::Look { refill, mut segments } => {
@@ -65,7 +66,7 @@ impl<D: Disk> Keeper<D> {
                     Some(Err(_)) => ReserveState::Refused,
                 };
                 let (space, claim) = (Space::around(&self.folder), self.claim.check());
-                // Where nobody can look just now, nothing is missing.
+                // If the directory cannot be listed right now, report no segment as missing.
                 match self.disk.list() {
                     Ok(there) => segments.retain(|segment| !there.contains(segment)),
                     Err(_) => segments.clear(),

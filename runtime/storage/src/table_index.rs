@@ -1,8 +1,8 @@
-//! Which tables a tree consists of, and which rows each may hold.
+//! The table index: lists the tables of an LSM tree and the range of rows that each may hold.
 //!
-//! The list on the inside of a cupboard's door. The library knows this only from the tables themselves, so of one that is
-//! gone or cannot be opened nobody could say what it had; with the list its loss is a stretch of rows and not the whole
-//! tree. It names the version of the tree that it describes and is worth nothing for any other.
+//! The library stores this information only in the tables themselves, so it cannot tell what a missing or unreadable
+//! table contained. With the index, such a loss is limited to a range of rows instead of the whole tree. The index
+//! records the version of the tree that it describes, and is invalid for any other.
 
 use quorate_core::types::id::LogPosition;
 use std::fs;
@@ -19,24 +19,24 @@ use crate::loss::Loss;
 
 const MAGIC: &Magic = b"QTABLES1";
 
-/// See the module's page.
+/// The table index of one version of a tree. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Catalogue {
-    /// The library's number of this version of the tree.
+    /// The library's id for this version of the tree.
     version: u64,
-    /// What the tree stood for.
+    /// The WAL position up to which the tree was flushed.
     pub(super) cut: LogPosition,
-    /// Tables of one run have no row in common. Rows of an earlier run hide those of a later one.
+    /// The sorted runs. Tables within a run do not overlap, and rows in an earlier run shadow those in a later one.
     pub(super) runs: Vec<Vec<Entry>>,
 }
 
-/// One table.
+/// The index entry of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) table: TableId,
-    /// Of its whole file.
+    /// Checksum of the whole table file.
     pub(super) checksum: u128,
-    /// The names of its first and last row of a partition; nothing where it has only the node's own.
+    /// The keys of its first and last partition row. `None` if it holds only the node's own metadata rows.
     pub(super) rows: Option<(Bytes, Bytes)>,
 }
 
@@ -46,12 +46,13 @@ pub(super) fn path(tree: &Path) -> PathBuf {
     path.into()
 }
 
-/// Where it is noted that a table was found to be damaged.
+/// Returns the path of the marker file that records that a table was found corrupt.
 fn suspicion(tree: &Path) -> PathBuf {
     tree.with_extension("suspect")
 }
 
-/// A table is damaged: the next start will look at all of them. Where that cannot be noted it will be found again.
+/// Records that a table is corrupt, so that the next start verifies all tables. A failure to record it is ignored,
+/// because the corruption will be detected again.
 pub(super) fn suspect(tree: &Path) {
     let _ = fs::write(suspicion(tree), []);
 }
@@ -60,12 +61,13 @@ pub(super) fn is_suspected(tree: &Path) -> bool {
     suspicion(tree).exists()
 }
 
-/// All tables are what was written.
+/// Removes the corruption marker after all tables have been verified.
 pub(super) fn acquit(tree: &Path) {
     let _ = fs::remove_file(suspicion(tree));
 }
 
-/// The new tree takes the name of the old one next: the list of the old one must not be taken for its own.
+/// Replaces the old tree's index with the new tree's, before the new tree is renamed into place. If the new tree has no
+/// index, deletes the old one so that it cannot be mistaken for the new tree's.
 pub(super) fn exchange(old: &Path, new: &Path) -> io::Result<()> {
     match fs::rename(path(new), path(old)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => match fs::remove_file(path(old)) {
@@ -76,13 +78,14 @@ pub(super) fn exchange(old: &Path, new: &Path) -> io::Result<()> {
     }
 }
 
-/// The number of the version that the library will open.
+/// Returns the id of the tree version that the library will open.
 fn current(tree: &Path) -> Option<u64> {
     Some(u64::from_le_bytes(*fs::read(tree.join("current")).ok()?.first_chunk()?))
 }
 
 impl Catalogue {
-    /// Of a tree as it is on disk, where it stands for `cut`. `known` saves reading tables that it names.
+    /// Builds the index of a tree that is flushed up to `flushed`. Entries found in `known` are reused without reading
+    /// their tables.
     pub(super) fn of(tree: &AnyTree, cut: LogPosition, known: Option<&Self>) -> Result<Self, Fault> {
         let is =
             |entry: &&Entry, table: &Table| entry.table == table.id() && entry.checksum == table.checksum().into_u128();
@@ -98,12 +101,12 @@ impl Catalogue {
         })
     }
 
-    /// The catalogue of the tree that stands there. None where it is of another version, or cannot be trusted.
+    /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.
     pub(super) fn read(tree: &Path) -> Option<Self> {
         atomic_file::read(&path(tree), MAGIC).filter(|found: &Self| Some(found.version) == current(tree))
     }
 
-    /// Replaces the file.
+    /// Atomically replaces the index file.
     pub(super) fn write(&self, tree: &Path) -> io::Result<()> {
         atomic_file::replace(&path(tree), MAGIC, self)
     }

@@ -1,4 +1,4 @@
-//! The store over real files: what a restart finds, what a failed sync stops, what a checkpoint gives back.
+//! Tests of the store on real files: recovery after a restart, failed syncs, a full disk, and checkpoints.
 
 use super::*;
 use crate::alarms::{TroubleKind, Troubles};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A disk whose syncs can be made to fail, and whose writes can be refused for want of room.
+/// A disk with fault injection: syncs can fail, and writes can fail with a full disk.
 pub(super) struct Fragile {
     disk: FileDisk,
     harm: Arc<Harm>,
@@ -49,7 +49,7 @@ impl Disk for Fragile {
         if !self.harm.has_no_room.load(Ordering::SeqCst) {
             return self.disk.write(segment, offset, chunks);
         }
-        // As a file system does that runs out of room half-way.
+        // Write half of the data first, like a file system that fills up mid-write.
         self.disk.write(segment, offset, &chunks[..chunks.len() / 2]).and(Err(DiskError::Full))
     }
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError> {
@@ -96,7 +96,7 @@ impl Rig {
     pub(super) fn put(&mut self, name: u64, ticks: u64) {
         let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
         let record = Record::stamped(version, Content::Value(vec![ticks as u8; 500].into()));
-        assert_eq!(self.submit(merge(name, record)), None, "a merge ends with its batch");
+        assert_eq!(self.submit(merge(name, record)), None, "a merge completes only when its batch commits");
     }
 
     pub(super) fn version_of(&mut self, name: u64) -> Version {
@@ -104,17 +104,17 @@ impl Rig {
             Some(StoreOutcome::Found { value }) => {
                 value.map_or(Version::ABSENT, |value| value.into_record().unwrap().summary().newest())
             }
-            other => panic!("a read ends at once, not as {other:?}"),
+            other => panic!("a read should complete immediately, got {other:?}"),
         }
     }
 
-    /// Collects until `wanted` operations have ended.
+    /// Polls the store until `wanted` operations have completed.
     pub(super) fn wait_for(&mut self, wanted: usize) {
         let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(10));
         while ended.len() < wanted {
             self.store.collect(&mut ended).unwrap();
             self.store.commit(false, &mut ended).unwrap();
-            assert!(Instant::now() < until, "{} of {wanted} ended", ended.len());
+            assert!(Instant::now() < until, "timed out: {} of {wanted} operations completed", ended.len());
             std::thread::sleep(Duration::from_micros(100));
         }
     }
@@ -135,15 +135,15 @@ fn a_lone_record_is_committed_inline_and_what_takes_long_by_the_sync_thread() {
     let mut ended = Vec::new();
     rig.put(0, 1);
     rig.store.commit(true, &mut ended).unwrap();
-    assert!(rig.store.is_syncing(), "a segment is made by the thread");
+    assert!(rig.store.is_syncing(), "the first commit creates a segment, so it runs on the sync thread");
     rig.wait_for(1);
     rig.put(1, 1);
-    assert_eq!(rig.version_of(1), Version::ABSENT, "what is not durable is not shown");
+    assert_eq!(rig.version_of(1), Version::ABSENT, "a write must not be visible before it is durable");
     rig.store.commit(true, &mut ended).unwrap();
     assert_eq!(ended.len(), 1);
     (2..50).for_each(|name| rig.put(name, name));
     rig.store.commit(true, &mut ended).unwrap();
-    assert!(ended.len() == 1 && rig.store.is_syncing(), "many go to the thread");
+    assert!(ended.len() == 1 && rig.store.is_syncing(), "a large batch goes to the sync thread");
     rig.wait_for(48);
     let figures = rig.store.figures();
     assert_eq!((figures.commits, figures.commits_inline, figures.records), (3, 1, 50));
@@ -161,15 +161,15 @@ fn what_found_no_room_where_it_only_overwrites_is_written_again() {
     while !rig.troubles.has(TroubleKind::DiskFull) {
         rig.store.commit(false, &mut ended).unwrap();
         rig.store.collect(&mut ended).unwrap();
-        assert!(Instant::now() < until, "it is told");
+        assert!(Instant::now() < until, "the disk-full alarm should be raised");
     }
-    assert!(ended.is_empty(), "neither done nor refused");
+    assert!(ended.is_empty(), "the write should be neither acknowledged nor rejected");
     rig.harm.has_no_room.store(false, Ordering::SeqCst);
     rig.wait_for(1);
     let newest = rig.version_of(1);
     assert_eq!(newest.hlc, Hlc::from_ticks(2).unwrap());
     drop(rig);
-    assert_eq!(Rig::open(folder.path()).0.version_of(1), newest, "and a restart finds it");
+    assert_eq!(Rig::open(folder.path()).0.version_of(1), newest, "the write should survive a restart");
 }
 
 #[test]
@@ -180,23 +180,26 @@ fn checkpoints_bound_the_log_and_a_restart_replays_only_the_rest() {
         (0..100).for_each(|name| rig.put(name, round * 100 + name));
         rig.wait_for(100);
     }
-    // Whatever the last flush covered, this one it did not.
+    // This write comes after the last flush, so it must be replayed from the log.
     rig.put(0, 6_200);
     rig.wait_for(1);
     let figures = rig.store.figures();
     assert!(figures.flushes >= 3, "{figures:?}");
     assert!(figures.log_bytes <= 2 << 20, "{figures:?}");
-    assert!(figures.log_bytes_written > 3 << 20, "more was written than is kept: {figures:?}");
+    assert!(
+        figures.log_bytes_written > 3 << 20,
+        "more bytes should be written to the log than it retains: {figures:?}"
+    );
     drop(rig);
     let (mut rig, replayed) = Rig::open(folder.path());
-    assert!(replayed < 6_000, "{replayed} of 6,000");
+    assert!(replayed < 6_000, "replayed {replayed} of 6,000 records");
     assert_eq!(rig.version_of(0).hlc.as_ticks(), 6_200);
     for name in 1..100 {
         assert_eq!(rig.version_of(name).hlc.as_ticks(), 6_000 + name, "key {name}");
     }
     rig.store.flush_all().unwrap();
     drop(rig);
-    assert_eq!(Rig::open(folder.path()).1, 0, "after an orderly end there is nothing to replay");
+    assert_eq!(Rig::open(folder.path()).1, 0, "a clean shutdown leaves nothing to replay");
 }
 
 #[test]
@@ -210,24 +213,27 @@ fn a_failed_sync_acknowledges_nothing_and_stops_the_store() {
         rig.put(1, 2);
         let (mut ended, until) = (Vec::new(), Instant::now() + Duration::from_secs(60));
         while ended.is_empty() {
-            assert!(Instant::now() < until, "a failed sync must end what waits for it");
+            assert!(Instant::now() < until, "a failed sync must complete the operations that wait for it");
             rig.store.commit(inline, &mut ended).unwrap();
             rig.store.collect(&mut ended).unwrap();
         }
         let failed = StoreOutcome::Failed { error: StoreError::Io };
         assert!(ended.iter().all(|(_, outcome)| *outcome == failed), "nothing may be acknowledged: {ended:?}");
         assert!(rig.troubles.has(TroubleKind::WritingStopped));
-        assert_eq!(rig.version_of(1).hlc.as_ticks(), 1, "nor shown");
-        // The disk works again, and still nothing more is taken: only a restart tells what is there.
+        assert_eq!(rig.version_of(1).hlc.as_ticks(), 1, "the failed write must not be visible");
+        // Even when the disk works again, the store rejects writes: only a restart can determine what is on disk.
         rig.harm.is_broken.store(false, Ordering::SeqCst);
         let record = Record::stamped(Version::ABSENT, Content::Tombstone);
         let refused = rig.submit(merge(3, record));
         assert!(matches!(refused, Some(StoreOutcome::Failed { .. })));
         let version = Version { hlc: Hlc::from_ticks(1).unwrap(), ..Version::ABSENT };
         let held = rig.submit(merge(1, Record::stamped(version, Content::Value(vec![1; 500].into()))));
-        assert!(matches!(held, Some(StoreOutcome::Applied { .. })), "what is held is held: {held:?}");
+        assert!(
+            matches!(held, Some(StoreOutcome::Applied { .. })),
+            "merging a version that is already durable should succeed: {held:?}"
+        );
         drop(rig);
         let (mut rig, _) = Rig::open(folder.path());
-        assert!(rig.version_of(1).hlc.as_ticks() >= 1, "what was acknowledged is there");
+        assert!(rig.version_of(1).hlc.as_ticks() >= 1, "the acknowledged write should survive a restart");
     }
 }

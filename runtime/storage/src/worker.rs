@@ -1,7 +1,6 @@
-//! A thread that does one blocking thing at a time for the driver, in order.
+//! A worker thread that runs blocking jobs for the driver, one at a time and in order.
 //!
-//! Jobs go in, ends come out in the same order, and each end wakes the driver. Dropping the worker lets it
-//! finish what it was given and waits for it.
+//! Results come back in job order, and each wakes the driver. Dropping the worker waits for all queued jobs to finish.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,16 +11,16 @@ use std::thread::{Builder, JoinHandle};
 /// Wakes the driver from any thread.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// Who goes first where there are fewer cores than threads with work.
+/// The scheduling priority of a worker. It matters when there are more busy threads than cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Haste {
-    /// Clients wait for this.
+    /// Normal priority, for work that clients wait for.
     Now,
-    /// This gets a third of what others get beside it.
+    /// Background priority: about a third of the CPU share of a normal thread.
     Later,
 }
 
-/// See the module's page.
+/// A handle to a worker thread, with its job queue and results.
 pub(super) struct Worker<Job, End> {
     jobs: Option<Sender<Job>>,
     ends: Arc<Mutex<VecDeque<End>>>,
@@ -32,7 +31,7 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The system has no thread to give.
+    /// Fails if the operating system cannot spawn a thread.
     pub(super) fn start(
         name: &str,
         haste: Haste,
@@ -55,13 +54,13 @@ impl<Job: Send + 'static, End: Send + 'static> Worker<Job, End> {
         Ok(Self { jobs: Some(jobs), ends, thread: Some(thread) })
     }
 
-    /// Hands a job over.
+    /// Queues a job.
     pub(super) fn send(&self, job: Job) {
-        let jobs = self.jobs.as_ref().expect("it is there until the worker is dropped");
-        jobs.send(job).unwrap_or_else(|_| panic!("a worker ends only when it is dropped or has panicked"));
+        let jobs = self.jobs.as_ref().expect("the sender exists until the worker is dropped");
+        jobs.send(job).unwrap_or_else(|_| panic!("the worker thread panicked"));
     }
 
-    /// The oldest end that was not taken yet.
+    /// Returns the oldest result that has not been taken yet.
     pub(super) fn take(&self) -> Option<End> {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
@@ -71,15 +70,15 @@ impl<Job, End> Drop for Worker<Job, End> {
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
-            // A panic over there was reported by the panic hook; there is nobody left to answer to.
+            // The panic hook has already reported any panic on the worker, and no caller is left to handle it.
             let _ = thread.join();
         }
     }
 }
 
-/// Lowers the priority of this thread. Where that is refused it goes on as it is.
+/// Lowers this thread's priority. Failure is harmless and ignored.
 fn stand_back() {
-    // Elsewhere priorities are those of whole processes.
+    // On other systems, the priority applies to the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(None, 5);
 }

@@ -1,32 +1,32 @@
-//! How far a tree may fall behind while it is flushed, and how writes learn of it.
+//! Write stall: throttles writes while a flush of the LSM tree lags behind.
 //!
-//! A road that is slowed before it is closed. Batches are first taken further and further apart, so that clients wait a
-//! little longer for each answer; only a memtable or a log at its bound stops them. Whoever met the end at
-//! full speed would wait there until its time was up.
+//! The delay between WAL batches grows gradually, so clients first see higher latency. Writes stop only when the
+//! memtable or the WAL reaches its bound. Without the ramp, writers would hit the bound at full speed and wait there
+//! until they time out.
 
 use std::time::Duration;
 
-/// How far apart batches are when a flush lags as far as it may. Well within the time that a request has.
+/// Delay between batches at the maximum lag. It is well below the request timeout.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// What has come since the flush under way began.
+/// The data accumulated since the current flush began.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
-    /// In the memtable that takes the next batch; it should have been exchanged at `memtable_bytes_max`.
+    /// Size of the active memtable, which is normally rotated at `memtable_bytes_max`.
     pub(super) memtable_bytes: u64,
     pub(super) memtable_bytes_max: u64,
-    /// In the log; a flush begins at half of `log_bytes_max`.
+    /// Size of the WAL. A flush starts at half of `log_bytes_max`.
     pub(super) log_bytes: u64,
     pub(super) log_bytes_max: u64,
 }
 
 impl Backlog {
-    /// Nothing more may come.
+    /// Returns whether writes must stop.
     pub(super) fn is_full(self) -> bool {
         self.memtable_bytes >= 2 * self.memtable_bytes_max || self.log_bytes >= self.log_bytes_max
     }
 
-    /// How far apart batches should be.
+    /// Returns the delay between batches.
     pub(super) fn pause(self) -> Duration {
         let memtable = share(self.memtable_bytes, self.memtable_bytes_max, 2 * self.memtable_bytes_max);
         let log = share(self.log_bytes, self.log_bytes_max / 2, self.log_bytes_max);
@@ -34,7 +34,7 @@ impl Backlog {
     }
 }
 
-/// How much of the way from `from` to `to` is gone, in thousandths.
+/// Returns how far `now` has advanced from `from` to `to`, in thousandths.
 fn share(now: u64, from: u64, to: u64) -> u32 {
     let gone = now.saturating_sub(from).saturating_mul(1_000) / (to - from).max(1);
     u32::try_from(gone).unwrap_or(u32::MAX).min(1_000)
@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn writes_are_slowed_before_they_are_stopped() {
-        // Memtable and log in parts of their bounds, in percent; the pause in milliseconds; whether all is full.
+        // Columns: memtable and WAL size in percent of their limits, the delay in milliseconds, and whether writes
+        // stop.
         for (memtable, log, pause, is_full) in [
             (0, 0, 0, false),
             (100, 50, 0, false),

@@ -1,4 +1,4 @@
-//! Processes, a small RESP client, and what a stranger might say on a peer port.
+//! Support for multi-process tests: a cluster of child processes, a minimal RESP client, and invalid peer traffic.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,7 +14,7 @@ use quorate_server::config::{Config, EngineSettings, Settings};
 use quorate_server::observe::metrics::Metrics;
 use quorate_server::process::{ServeError, serve};
 
-/// How long a test waits for what must come: long enough for a machine that has much else to do.
+/// Timeout for anything that must eventually happen. It is long enough for a heavily loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster of child processes on loopback.
@@ -24,28 +24,29 @@ pub(crate) struct Cluster {
     peers: Vec<u16>,
     processes: Vec<Option<Child>>,
     pub(crate) engine: &'static str,
-    /// What gathers in memory before it is written to the tree.
+    /// Size of the memtable, as a configuration value.
     pub(crate) memtable: &'static str,
-    /// Whether (re)started nodes may found themselves.
+    /// Whether nodes are started with `cluster.bootstrap` set.
     pub(crate) bootstrap: bool,
-    /// The library that shows processes another calendar, if they are to see one.
+    /// Path of libfaketime, if the processes run with fake wall clocks.
     clocks: Option<PathBuf>,
-    /// The library that makes their disks fail, if they are to.
+    /// Path of the preload library that injects disk errors, if it is used.
     disks: Option<PathBuf>,
 }
 
 impl Cluster {
-    /// Starts it and waits until every node counts.
+    /// Starts a cluster and waits until every node serves requests.
     pub(crate) fn start(nodes: usize) -> Self {
         Self::start_with(nodes, "lsm")
     }
 
-    /// Without logs.
+    /// Starts a cluster with the in-memory engine, which has no WAL.
     pub(crate) fn start_in_memory(nodes: usize) -> Self {
         Self::start_with(nodes, "memory")
     }
 
-    /// One whose calendars [`Self::set_calendar`] sets; `None` where libfaketime is missing (Debian's package `faketime`).
+    /// Starts a cluster whose wall clocks can be set with [`Self::set_clock_offset`]. Returns `None` if libfaketime
+    /// (Debian package `faketime`) is not installed.
     pub(crate) fn start_with_calendars(nodes: usize) -> Option<Self> {
         let folders = fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path()).chain(["/usr/lib".into()]);
         let clocks = folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())?;
@@ -56,7 +57,8 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// One whose disks [`Self::fail_disk`] makes fail; `None` where there is no C compiler.
+    /// Starts a cluster whose disks can be made to fail with [`Self::fail_disk`]. Returns `None` if there is no C
+    /// compiler.
     pub(crate) fn start_with_failing_disks(nodes: usize) -> Option<Self> {
         let mut cluster = Self::prepare(nodes, "lsm");
         let library = cluster.folder.path().join("failing_disk.so");
@@ -75,12 +77,13 @@ impl Cluster {
         self.folder.path().join(format!("disk{node}"))
     }
 
-    /// From now on whatever changes a node's files ends with this error; with a `+` before it, only what makes files.
+    /// Makes every later modification of the node's files fail with `errno`. With a `+` prefix, only file creation
+    /// fails.
     pub(crate) fn fail_disk(&self, node: usize, errno: &str) {
         fs::write(self.disk_error(node), errno).unwrap();
     }
 
-    /// The disk works again.
+    /// Stops injecting disk errors on the node.
     pub(crate) fn mend_disk(&self, node: usize) {
         fs::remove_file(self.disk_error(node)).unwrap();
     }
@@ -91,7 +94,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts every node, and waits until all of them count.
+    /// Starts every node and waits until all of them serve requests.
     pub(crate) fn begin(&mut self) {
         let nodes = self.processes.len();
         (0..nodes).for_each(|node| self.restart(node));
@@ -100,7 +103,7 @@ impl Cluster {
         }
     }
 
-    /// One whose nodes have never run.
+    /// Creates a cluster without starting any node.
     pub(crate) fn prepare(nodes: usize, engine: &'static str) -> Self {
         let ports = free_ports(2 * nodes);
         let (clients, peers) = (ports[..nodes].to_vec(), ports[nodes..].to_vec());
@@ -119,12 +122,12 @@ impl Cluster {
         }
     }
 
-    /// Starts a node that does not run, and waits until it says that it serves.
+    /// Starts a stopped node and waits until it logs that it is serving.
     pub(crate) fn restart(&mut self, node: usize) {
-        assert!(self.try_start(node), "node {node} does not start:\n{}", self.log(node));
+        assert!(self.try_start(node), "node {node} failed to start:\n{}", self.log(node));
     }
 
-    /// The same; false where it gives up instead. Why stands in its log.
+    /// Like `restart`, but returns `false` if the process exits instead. The reason is in its log.
     pub(crate) fn try_start(&mut self, node: usize) -> bool {
         assert!(self.processes[node].is_none());
         let log = File::create(self.log_path(node)).unwrap();
@@ -134,14 +137,14 @@ impl Cluster {
             if process.try_wait().unwrap().is_some() {
                 return false;
             }
-            assert!(Instant::now() < until, "node {node} neither starts nor gives up:\n{}", self.log(node));
+            assert!(Instant::now() < until, "node {node} neither started nor exited:\n{}", self.log(node));
             std::thread::sleep(Duration::from_millis(5));
         }
         self.processes[node] = Some(process);
         true
     }
 
-    /// Runs `node` on the directory of `owner` until it gives up; returns what it said.
+    /// Runs `node` on the data directory of `owner` until it exits with an error, and returns its output.
     pub(crate) fn run_beside(&self, node: usize, owner: usize) -> String {
         let path = self.folder.path().join("beside.log");
         let mut command = self.command(node, owner, File::create(&path).unwrap());
@@ -150,7 +153,7 @@ impl Cluster {
         fs::read_to_string(path).unwrap()
     }
 
-    /// The process that `command` starts as `node` listens on ports of its own.
+    /// Makes `command`, which starts `node`, use newly allocated ports.
     fn listen_elsewhere(&self, command: &mut Command, node: usize) {
         let free = free_ports(2);
         let ports = |mut all: Vec<u16>, port| {
@@ -161,7 +164,7 @@ impl Cluster {
         command.env("QUORATE_TEST_PEERS", ports(self.peers.clone(), free[1]));
     }
 
-    /// Runs a process that takes itself for `node` of a cluster of another name, on ports and a disk of its own.
+    /// Starts `node` as a member of a cluster with a different name, with its own ports and data directory.
     pub(crate) fn run_as_other_cluster(&self, node: usize) -> Stranger {
         let path = self.folder.path().join("stranger.log");
         let mut command = self.command(node, self.clients.len(), File::create(&path).unwrap());
@@ -201,24 +204,24 @@ impl Cluster {
         self.folder.path().join(format!("calendar{node}"))
     }
 
-    /// From now on a node's calendar is so many seconds ahead.
+    /// Sets the node's wall clock `ahead` seconds ahead of real time.
     pub(crate) fn set_calendar(&self, node: usize, ahead: i64) {
-        // In one step: nobody may read half of it.
+        // Replace the file atomically, so that no process reads it half written.
         let next = self.folder.path().join("calendar.next");
         fs::write(&next, format!("{ahead:+}\n")).unwrap();
         fs::rename(next, self.calendar(node)).unwrap();
     }
 
-    /// What a node has written to its log since its last start.
+    /// Returns the node's log since its last start.
     pub(crate) fn log(&self, node: usize) -> String {
         fs::read_to_string(self.log_path(node)).unwrap()
     }
 
-    /// Waits until the log says something: a connection may close a moment before its reason is written.
+    /// Waits until the node's log contains `expected`. A connection may close shortly before the reason is logged.
     pub(crate) fn wait_for_log(&self, node: usize, what: &str) {
         let until = Instant::now() + PATIENCE;
         while !self.log(node).contains(what) {
-            assert!(Instant::now() < until, "the log must say {what:?}:\n{}", self.log(node));
+            assert!(Instant::now() < until, "the log must contain {what:?}:\n{}", self.log(node));
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -227,42 +230,43 @@ impl Cluster {
         self.folder.path().join(format!("{node}.log"))
     }
 
-    /// Where a node keeps its data.
+    /// Returns the node's data directory.
     pub(crate) fn directory(&self, node: usize) -> PathBuf {
         self.folder.path().join(format!("data{node}"))
     }
 
-    /// The number of a node's process.
+    /// Returns the node's process ID.
     pub(crate) fn pid(&self, node: usize) -> u32 {
-        self.processes[node].as_ref().expect("it runs").id()
+        self.processes[node].as_ref().expect("the node is running").id()
     }
 
-    /// What a node keeps in memory, in bytes.
+    /// Returns the node's resident memory in bytes.
     pub(crate) fn memory(&self, node: usize) -> u64 {
         let pid = self.pid(node);
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the kernel tells it");
+        let resident =
+            status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the process status has a VmRSS line");
         resident.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
     }
 
-    /// `kill -9`.
+    /// Kills the node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, node: usize) {
-        let mut child = self.processes[node].take().expect("it runs");
+        let mut child = self.processes[node].take().expect("the node is running");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// `kill -TERM`.
+    /// Sends SIGTERM to the node.
     pub(crate) fn terminate(&self, node: usize) {
         self.signal(node, "-TERM");
     }
 
-    /// `kill` with the signal of that name.
+    /// Sends `signal`, given as a `kill` flag, to the node.
     pub(crate) fn signal(&self, node: usize, signal: &str) {
         assert!(Command::new("kill").args([signal, &self.pid(node).to_string()]).status().unwrap().success());
     }
 
-    /// Asks until the answer holds all of these.
+    /// Repeats a command until its reply contains every string in `wanted`.
     pub(crate) fn wait_until_it_says(&self, node: usize, ask: &[&str], wanted: &[&str]) {
         let until = Instant::now() + Duration::from_secs(60);
         loop {
@@ -273,22 +277,22 @@ impl Cluster {
             if wanted.iter().all(|words| answer.contains(words)) {
                 return;
             }
-            assert!(Instant::now() < until, "{wanted:?} must stand in the answer to {ask:?}: {answer}");
+            assert!(Instant::now() < until, "expected {wanted:?} in the reply to {ask:?}: {answer}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// How it ended by itself.
+    /// Waits for the node to exit and returns its exit status.
     pub(crate) fn wait_exit(&mut self, node: usize) -> ExitStatus {
-        self.processes[node].take().expect("it runs").wait().unwrap()
+        self.processes[node].take().expect("the node is running").wait().unwrap()
     }
 
-    /// Takes a stopped node's disk away.
+    /// Deletes the data directory of a stopped node.
     pub(crate) fn wipe(&self, node: usize) {
         fs::remove_dir_all(self.directory(node)).unwrap();
     }
 
-    /// A connection to a node's client port.
+    /// Connects to the node's client port.
     pub(crate) fn client(&self, node: usize) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", self.clients[node])).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -296,7 +300,7 @@ impl Cluster {
         Client { stream: BufReader::new(stream) }
     }
 
-    /// Asks until the answer is the one that is waited for.
+    /// Repeats a command until its reply equals `wanted`.
     pub(crate) fn wait_for(&self, node: usize, patience: Duration, ask: &[&str], wanted: &Reply) {
         let until = Instant::now() + patience;
         loop {
@@ -304,16 +308,20 @@ impl Cluster {
             if answer == *wanted {
                 return;
             }
-            assert!(Instant::now() < until, "node {node} answers {ask:?} with {answer:?}:\n{}", self.log(node));
+            assert!(
+                Instant::now() < until,
+                "timed out; node {node} replies to {ask:?} with {answer:?}:\n{}",
+                self.log(node)
+            );
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// Says `bytes` on a node's peer port; whether the node closes the connection within a while.
+    /// Sends `bytes` to the node's peer port. Returns whether the node closes the connection before the read timeout.
     pub(crate) fn peer_hangs_up(&self, node: usize, bytes: &[u8]) -> bool {
         let mut stream = TcpStream::connect(("127.0.0.1", self.peers[node])).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(7))).unwrap();
-        // The node may hang up before it has read all.
+        // The node may close the connection before it has read everything.
         let _ = stream.write_all(bytes);
         let mut heard = [0; 1_024];
         loop {
@@ -326,7 +334,7 @@ impl Cluster {
     }
 }
 
-/// A process that does not belong to the cluster.
+/// A server process that belongs to a different cluster.
 pub(crate) struct Stranger {
     process: Child,
     path: PathBuf,
@@ -337,11 +345,11 @@ impl Stranger {
         fs::read_to_string(&self.path).unwrap()
     }
 
-    /// Waits until its log says something.
+    /// Waits until the process's log contains `expected`.
     pub(crate) fn wait_for_log(&self, what: &str) {
         let until = Instant::now() + Duration::from_secs(60);
         while !self.log().contains(what) {
-            assert!(Instant::now() < until, "the log must say {what:?}:\n{}", self.log());
+            assert!(Instant::now() < until, "the log must contain {what:?}:\n{}", self.log());
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -349,7 +357,7 @@ impl Stranger {
 
 impl Drop for Stranger {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -358,7 +366,7 @@ impl Drop for Stranger {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for child in self.processes.iter_mut().flatten() {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -374,7 +382,7 @@ fn free_ports(count: usize) -> Vec<u16> {
     listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect()
 }
 
-/// What a server says.
+/// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Status(String),
@@ -396,7 +404,7 @@ impl Reply {
     }
 }
 
-/// Just enough of RESP.
+/// A minimal blocking RESP client.
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
 }
@@ -411,10 +419,10 @@ impl Client {
     }
 
     pub(crate) fn hear(&mut self) -> Reply {
-        self.try_hear().expect("an answer")
+        self.try_hear().expect("the server replies before closing the connection")
     }
 
-    /// None once the connection is closed.
+    /// Reads one reply. Returns `None` if the connection is closed.
     pub(crate) fn try_hear(&mut self) -> Option<Reply> {
         let mut line = String::new();
         if self.stream.read_line(&mut line).ok()? == 0 {
@@ -442,12 +450,12 @@ impl Client {
     }
 }
 
-/// The cluster of all these tests.
+/// The `[cluster]` section used by all tests.
 const CLUSTER: &str = "[cluster]\nname = \"test\"\npartitions = 64";
-/// A cluster of another name is told so by the environment.
+/// The line of `CLUSTER` that is replaced when `QUORATE_TEST_CLUSTER` sets another cluster name.
 const NAME: &str = "name = \"test\"";
 
-/// What node number `index` of a cluster on these ports runs on.
+/// Returns the settings of node `index` in a cluster on the given ports.
 fn settings(index: usize, clients: &[u16], peers: &[u16], rest: &str) -> Settings {
     use std::fmt::Write as _;
     let (client, peer) = (clients[index], peers[index]);
@@ -465,7 +473,7 @@ fn settings(index: usize, clients: &[u16], peers: &[u16], rest: &str) -> Setting
     Config::load(Some(("test.toml", &file)), [], &[]).and_then(|config| config.check()).unwrap()
 }
 
-/// Things that no peer says: a name, the bytes, and what the node's log must say about them.
+/// Returns cases of invalid peer traffic: a name, the bytes to send, and the text expected in the node's log.
 pub(crate) fn peer_talk(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let founding = settings(1, &cluster.clients, &cluster.peers, CLUSTER).founding;
     let hello = Hello::new(&founding, NodeId(1), NodeId(2));
@@ -480,22 +488,30 @@ pub(crate) fn peer_talk(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'stat
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), "is no hello"),
         ("RESP", b"*1\r\n$4\r\nPING\r\n".to_vec(), "is no hello"),
         ("noise", (0..10_000u32).map(|at| (at * 7 % 251) as u8).collect(), "is no hello"),
-        ("a damaged hello", damaged, "is no hello"),
-        ("a hello that declares too much", huge, "is no hello"),
-        ("a hello of another cluster", encoded(Hello { cluster: ClusterId(1), ..hello }), "belongs to"),
-        ("a hello of another founding record", encoded(Hello { founding: 1, ..hello }), "founded otherwise"),
-        ("a hello of no member", encoded(Hello { from: NodeId(9), ..hello }), "which no other member is"),
-        ("a hello of the node itself", encoded(Hello { from: NodeId(2), ..hello }), "which no other member is"),
-        ("a hello of a member that never calls", encoded(Hello { from: NodeId(3), ..hello }), "never calls it"),
-        ("a hello for another node", encoded(Hello { to: NodeId(3), ..hello }), "takes this node for"),
-        ("noise behind a good hello", behind, "what no node sends"),
+        ("corrupt hello", damaged, "is no hello"),
+        ("hello with an oversized length", huge, "is no hello"),
+        ("hello from another cluster", encoded(Hello { cluster: ClusterId(1), ..hello }), "belongs to"),
+        (
+            "hello with a different bootstrap configuration",
+            encoded(Hello { founding: 1, ..hello }),
+            "founded otherwise",
+        ),
+        ("hello from a non-member", encoded(Hello { from: NodeId(9), ..hello }), "which no other member is"),
+        ("hello with the node's own ID", encoded(Hello { from: NodeId(2), ..hello }), "which no other member is"),
+        (
+            "hello from a member that should not initiate the connection",
+            encoded(Hello { from: NodeId(3), ..hello }),
+            "never calls it",
+        ),
+        ("hello addressed to another node", encoded(Hello { to: NodeId(3), ..hello }), "takes this node for"),
+        ("noise after a valid hello", behind, "what no node sends"),
     ]
 }
 
-/// Serves as the environment says, until terminated.
+/// Runs a server configured by the `QUORATE_TEST_*` environment variables until it receives SIGTERM.
 pub(crate) fn serve_as_told() {
     if std::env::var_os("QUORATE_TEST_NODE").is_none() {
-        // Somebody asked for all ignored tests.
+        // Not a child process: the user ran all ignored tests.
         return;
     }
     let told = |name: &str| std::env::var(format!("QUORATE_TEST_{name}")).unwrap();
@@ -516,10 +532,10 @@ pub(crate) fn serve_as_told() {
     );
     let mut settings = settings(index, &clients, &peers, &rest);
     if let EngineSettings::Lsm(options) = &mut settings.engine {
-        // Small files: many nodes are started, each with two of them filled ahead.
+        // Use small segments: the tests start many nodes, and each preallocates two segments.
         options.log.segment_bytes = 16 << 20;
     }
-    // As the process of a real node does: a file that may not grow is an error and no death.
+    // Handle SIGXFSZ as the real server does, so that exceeding the file size limit is an error and not fatal.
     signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default()).unwrap();
     let metrics = Arc::new(Metrics::new("test", "none", "0"));
     let stop = async {

@@ -1,4 +1,5 @@
-//! What disks, systems and operators do to the files of real processes: a node serves all that it held, or says why not.
+//! Disk fault tests on real processes: full disks, resource limits, I/O errors and damaged data directories. A node
+//! must either serve all the data it held or report why it cannot.
 
 use crate::cluster_support::{Client, Cluster, PATIENCE, Reply};
 use std::fs;
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A value that takes some room, the same for the same key.
+/// Returns a pseudo-random 1 MiB value that depends only on `key`.
 fn large(key: usize) -> String {
     let mut state = key as u64 + 1;
     let letter = |_| {
@@ -16,7 +17,7 @@ fn large(key: usize) -> String {
     (0..1 << 20).map(letter).collect()
 }
 
-/// A small file system of its own, until it is dropped.
+/// A small tmpfs mount, unmounted on drop.
 struct Small(PathBuf);
 
 impl Small {
@@ -33,12 +34,12 @@ impl Drop for Small {
     }
 }
 
-/// Sets a limit of a running process; where that cannot be done the test says so and ends.
+/// Sets a resource limit on a running node with `prlimit`. If that fails, prints a skip notice and returns `false`.
 fn limit(cluster: &Cluster, node: usize, what: &str) -> bool {
     let pid = cluster.pid(node).to_string();
     let set = Command::new("prlimit").args(["--pid", &pid, what]).status().is_ok_and(|status| status.success());
     if !set {
-        eprintln!("SKIPPED: prlimit {what} is not possible here");
+        eprintln!("SKIPPED: cannot run prlimit {what} in this environment");
     }
     set
 }
@@ -52,15 +53,18 @@ fn homes_that_can_write_no_more_go_on_reading_and_recover_by_themselves() {
     let mut cluster = Cluster::prepare(3, "lsm");
     let small = Small::mounted(&cluster.directory(0), "size=160m,mode=700");
     if small.is_none() {
-        eprintln!("SKIPPED: a full file system, since none can be mounted here; the other limits are tried");
+        eprintln!(
+            "SKIPPED: the full file system case, because tmpfs cannot be mounted; the other limits are still tested"
+        );
     }
     cluster.begin();
     let mut clients: Vec<Client> = (0..3).map(|node| cluster.client(node)).collect();
     assert_eq!(clients[0].ask(&["SET", "keep", "this"]), Reply::status("OK"));
-    // One has no room left, one may not make files as long as a segment of the log, one may open no more files.
+    // Node 0 has a full disk, node 1 has a file size limit below the WAL segment size, and node 2 cannot open more
+    // files.
     let theirs = cluster.directory(0).join("theirs");
     if small.is_some() {
-        // That it cannot be written is what is wanted.
+        // The write is expected to fail once it has filled the file system.
         let _ = fs::write(&theirs, vec![1; 200 << 20]);
     } else if !limit(&cluster, 0, &format!("--fsize={}:", (16 << 20) - 512)) {
         return;
@@ -75,30 +79,30 @@ fn homes_that_can_write_no_more_go_on_reading_and_recover_by_themselves() {
         let set = ["SET", &format!("k{key}"), &large(key)];
         ask(&cluster, &mut clients[key % 3], &set).is_error()
     });
-    let refused = refused.expect("without room writes are refused at last");
+    let refused = refused.expect("writes are eventually rejected when there is no space");
     for (node, client) in clients.iter_mut().enumerate() {
-        assert_eq!(ask(&cluster, client, &["GET", "keep"]), Reply::bulk("this"), "node {node} goes on reading");
+        assert_eq!(ask(&cluster, client, &["GET", "keep"]), Reply::bulk("this"), "node {node} must keep serving reads");
         for key in (0..refused).step_by(7) {
             let found = ask(&cluster, client, &["GET", &format!("k{key}")]);
             let logs = || (0..3).map(|node| format!("node {node}: {}", cluster.log(node))).collect::<String>();
             assert!(found == Reply::bulk(&large(key)), "node {node}: key {key}: {found:.200?}\n{}", logs());
         }
     }
-    // Two of three refuse, or the write would have been done: each says so, once.
-    let told = |node: &usize| cluster.log(*node).matches("writes are refused, reads and deletions go on").count();
+    // At least two of three replicas rejected the write, or it would have succeeded. Each logs the condition once.
+    let told = |node: &usize| cluster.log(*node).matches("writes are rejected, reads and deletes still work").count();
     assert!(
         (0..3).filter(|node| told(node) == 1).count() >= 2,
         "{}",
         (0..3).map(|node| cluster.log(node)).collect::<String>()
     );
     if small.is_some() {
-        // Whoever restarts a node on its full disk finds it reading.
+        // A node restarted on a full disk still serves reads.
         cluster.kill(0);
         cluster.restart(0);
         cluster.wait_for(0, PATIENCE, &["GET", "keep"], &Reply::bulk("this"));
         clients[0] = cluster.client(0);
     }
-    // There is room again, and nobody restarts anything.
+    // Lift the limits. The nodes must recover without a restart.
     if small.is_some() {
         fs::remove_file(&theirs).unwrap();
     } else {
@@ -115,19 +119,19 @@ fn homes_that_can_write_no_more_go_on_reading_and_recover_by_themselves() {
     }
 }
 
-/// An error of the system, which changes fail with it, and what the log says of it.
+/// Injected disk failures: the errno argument of `fail_disk`, and the text expected in the log.
 const FAILURES: [(&str, &str); 3] = [
     ("5", "Input/output error"),
-    // What a file system does that has met damage.
+    // A file system remounts itself read-only when it detects corruption.
     ("30", "Read-only file system"),
-    // Somebody has changed who may write there: only new files are refused.
+    // The directory's permissions have changed, so only file creation fails.
     ("+13", "Permission denied"),
 ];
 
 #[test]
 fn a_home_whose_disk_fails_reads_on_and_writes_no_more_until_a_restart() {
     let Some(mut cluster) = Cluster::start_with_failing_disks(3) else {
-        return eprintln!("SKIPPED: disks that fail need a C compiler");
+        return eprintln!("SKIPPED: disk error injection needs a C compiler");
     };
     for (node, (errno, reason)) in FAILURES.into_iter().enumerate() {
         let mut client = cluster.client(node);
@@ -135,19 +139,24 @@ fn a_home_whose_disk_fails_reads_on_and_writes_no_more_until_a_restart() {
             |client: &mut Client, key: usize| ask(&cluster, client, &["SET", &format!("{node}.{key}"), &large(key)]);
         assert_eq!(set(&mut client, 0), Reply::status("OK"));
         cluster.fail_disk(node, errno);
-        // Two homes are enough, whoever is asked.
+        // Two replicas form a quorum, whichever node coordinates.
         for key in 1..40 {
             assert_eq!(set(&mut client, key), Reply::status("OK"), "{reason}");
         }
-        cluster.wait_for_log(node, "reads go on, writes are refused until a restart");
-        assert_eq!(cluster.log(node).matches(reason).count(), 1, "{reason} is told once:\n{}", cluster.log(node));
+        cluster.wait_for_log(node, "reads still work, writes are rejected until a restart");
+        assert_eq!(
+            cluster.log(node).matches(reason).count(),
+            1,
+            "{reason} must be logged exactly once:\n{}",
+            cluster.log(node)
+        );
         cluster.wait_until_it_says(node, &["INFO", "quorate"], &["writing-stopped"]);
         for key in 0..40 {
             assert!(ask(&cluster, &mut client, &["GET", &format!("{node}.{key}")]) == Reply::bulk(&large(key)));
         }
         assert_eq!(set(&mut client, 40), Reply::status("OK"));
-        // A sync that failed is not tried again, also where the disk works by now: what the system still holds may not be
-        // what it is taken for. So where a write needs this home, it is refused until the restart.
+        // A failed sync is not retried, even if the disk works again, because the page cache can no longer be trusted.
+        // A write that needs this replica is therefore rejected until the node restarts.
         cluster.mend_disk(node);
         let other = (node + 1) % 3;
         cluster.kill(other);
@@ -168,14 +177,14 @@ fn a_home_whose_disk_fails_reads_on_and_writes_no_more_until_a_restart() {
     }
 }
 
-/// Asks, and says what every node has said if nobody answers.
+/// Sends a command and returns its reply. Panics with the logs of all nodes if the connection closes.
 fn ask(cluster: &Cluster, client: &mut Client, words: &[&str]) -> Reply {
     client.say(words);
     let logs = || (0..3).map(|node| format!("node {node}: {}", cluster.log(node))).collect::<String>();
     client.try_hear().unwrap_or_else(|| panic!("a connection was closed:\n{}", logs()))
 }
 
-/// The segments of a node's log that hold something, the oldest first.
+/// Returns the non-empty WAL segments in a data directory, oldest first.
 fn segments(folder: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(folder.join("log")).unwrap().map(|entry| entry.unwrap().path());
     let is_used = |path: &PathBuf| {
@@ -194,17 +203,17 @@ fn copy(from: &Path, to: &Path) {
 
 const KEYS: usize = 24;
 
-/// Something that an operator, a cleaner or a restore script does to a data directory.
+/// Damage that an operator, a cleanup job or a restore script might do to a data directory.
 type Harm = fn(&Path);
 
 const HARMS: [(&str, Harm); 9] = [
     ("the oldest segment is deleted", |data| fs::remove_file(&segments(data)[0]).unwrap()),
     ("the newest segment is deleted", |data| fs::remove_file(segments(data).last().unwrap()).unwrap()),
-    ("the oldest segment has another name", |data| {
+    ("the oldest segment is renamed", |data| {
         let oldest = segments(data).remove(0);
         fs::rename(&oldest, oldest.with_extension("bak")).unwrap();
     }),
-    ("the oldest segment is cut short", |data| {
+    ("the oldest segment is truncated", |data| {
         let oldest = fs::OpenOptions::new().write(true).open(&segments(data)[0]).unwrap();
         oldest.set_len(1 << 20).unwrap();
     }),
@@ -212,9 +221,11 @@ const HARMS: [(&str, Harm); 9] = [
         let all = segments(data);
         fs::copy(&all[1], &all[0]).unwrap();
     }),
-    ("the log is empty", |data| segments(data).iter().for_each(|segment| fs::remove_file(segment).unwrap())),
-    ("the tree is gone", |data| fs::remove_dir_all(data.join("tree")).unwrap()),
-    ("the tree and what is beside it are gone", |data| {
+    ("all used WAL segments are deleted", |data| {
+        segments(data).iter().for_each(|segment| fs::remove_file(segment).unwrap())
+    }),
+    ("the LSM tree is deleted", |data| fs::remove_dir_all(data.join("tree")).unwrap()),
+    ("everything except the WAL is deleted", |data| {
         for entry in fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()) {
             match entry.file_name().unwrap().to_str().unwrap() {
                 "log" => {}
@@ -223,13 +234,13 @@ const HARMS: [(&str, Harm); 9] = [
             }
         }
     }),
-    ("nothing is wrong", |_| {}),
+    ("no damage", |_| {}),
 ];
 
 #[test]
 fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_not() {
     let mut cluster = Cluster::prepare(3, "lsm");
-    // Nothing is written to the tree by itself: the log has two segments that a restart needs.
+    // With this memtable size nothing is flushed to the tree, so a restart needs both WAL segments.
     cluster.memtable = "64MiB";
     cluster.begin();
     let (data, older, whole) = (cluster.directory(2), cluster.directory(10), cluster.directory(11));
@@ -241,16 +252,16 @@ fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_
     cluster.kill(2);
     copy(&data, &whole);
     assert!(segments(&data).len() >= 2);
-    // Under a running process: what the log has lost is saved in time.
+    // Delete a segment while the node runs. It must flush the affected data to the tree in time.
     cluster.restart(2);
     let tables = || fs::read(data.join("tree.tables")).unwrap_or_default();
     let before = tables();
     fs::remove_file(&segments(&data)[0]).unwrap();
-    cluster.wait_for_log(2, "is gone: what it held is written to the tree now");
+    cluster.wait_for_log(2, "is missing; flushing its records to the tree");
     cluster.wait_for(2, PATIENCE, &["SET", "k0", "new"], &Reply::status("OK"));
     let until = Instant::now() + PATIENCE;
     while tables() == before {
-        assert!(Instant::now() < until, "the tree must take it over:\n{}", cluster.log(2));
+        assert!(Instant::now() < until, "the data must be flushed to the tree:\n{}", cluster.log(2));
         std::thread::sleep(Duration::from_millis(20));
     }
     cluster.kill(2);
@@ -265,25 +276,25 @@ fn whatever_is_done_to_its_directory_a_node_serves_all_that_it_held_or_says_why_
         if has_started && cluster.client(2).ask(&["DBSIZE"]) == all {
             served += 1;
         } else {
-            // Some of it is lost, or all: then it stays out, or refuses what it cannot read.
+            // Some or all data is lost. The node must be fenced, or reject requests for the data it cannot read.
             let (log, folder) = (cluster.log(2), data.to_str().unwrap());
-            assert!(log.contains(folder), "{harm}: it must say where:\n{log}");
+            assert!(log.contains(folder), "{harm}: the log must name the directory:\n{log}");
             let says_what =
                 ["this node's copy of all keys is lost", "this node stays out"].map(|what| log.contains(what));
-            assert!(!has_started || says_what.contains(&true), "{harm}: of what?\n{log}");
+            assert!(!has_started || says_what.contains(&true), "{harm}: the log must describe the loss:\n{log}");
         }
         if has_started {
             cluster.kill(2);
         }
         copy(&whole, &data);
     }
-    assert!(served >= 2, "a tree that the log can make anew is no reason to refuse");
-    // An older copy of everything is whole in itself: only the others know that there was more.
+    assert!(served >= 2, "a node must serve if it can rebuild its tree from the WAL");
+    // An older backup of the whole directory is self-consistent. Only the peers can detect the rollback.
     copy(&older, &data);
     assert!(cluster.try_start(2));
     let until = Instant::now() + PATIENCE;
     while !cluster.client(2).ask(&["GET", "k0"]).is_error() {
-        assert!(Instant::now() < until, "an old copy must not count:\n{}", cluster.log(2));
+        assert!(Instant::now() < until, "a node restored from an old backup must be fenced:\n{}", cluster.log(2));
         std::thread::sleep(Duration::from_millis(20));
     }
     cluster.kill(2);

@@ -1,4 +1,4 @@
-//! `quorate bench` measures what it says: reads find what they look for, and a password opens the way.
+//! End-to-end tests of `quorate bench`: reads find the preloaded keys, and password authentication works.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};

@@ -1,4 +1,4 @@
-//! Lost disks and machines: forced recovery, `remove --lost`, and key listings meanwhile.
+//! Tests of lost disks and machines: forced recovery, `remove --lost`, and key listing while replicas are missing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,8 @@ fn fill(machines: &Machines, tag: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The keys that `quorate keys` prints, each once; `None` if it reports that some may be missing.
+/// Returns the keys that `quorate keys` prints, or `None` if it reports that some may be missing. Asserts that no key
+/// is printed twice.
 fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
     let (code, output) = quorate(machines.folder.path(), &["keys", "--addr", &machines.clients[0]]);
     if code != 0 {
@@ -28,7 +29,7 @@ fn listed(machines: &Machines) -> Option<BTreeSet<String>> {
     Some(keys)
 }
 
-/// Waits for a listing that succeeds, and checks it.
+/// Waits for a listing to succeed and asserts that it equals `keys`.
 fn assert_listed(machines: &Machines, keys: &BTreeSet<String>) {
     until("a listing succeeds", || listed(machines).inspect(|listed| assert_eq!(listed, keys)).is_some());
 }
@@ -50,15 +51,19 @@ fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
         for (at, name) in ["n1", "n2", "n3"].into_iter().enumerate() {
             machines.serve_with(at, name, &[]);
         }
-        machines.wait_for_status("it advises recovery", |_, output| output.contains("quorate cluster recover n1"));
+        machines.wait_for_status("the status recommends recovery", |_, output| {
+            output.contains("quorate cluster recover n1")
+        });
         let (code, output) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
         assert!(code == 2 && output.contains("runs on its own data"), "{output}");
         let (code, output) = cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "120s"]);
         assert!(code == 0 && output.contains("RECOVERED"), "{output}");
         for key in &keys {
-            until("the key is back", || machines.say(1, &format!("GET {key}")) == "$1 v");
+            until("the key is readable again", || machines.say(1, &format!("GET {key}")) == "$1 v");
         }
-        until("all three vote again", || machines.ask(0, "/v1/members").matches(r#""votes":true"#).count() == 3);
+        until("all three nodes are voters again", || {
+            machines.ask(0, "/v1/members").matches(r#""votes":true"#).count() == 3
+        });
     }
 }
 
@@ -68,7 +73,9 @@ fn remove_lost_refuses_a_running_member_and_accepts_it_once_stopped() {
     let (code, output) = cluster(&machines, &["remove", "n4", "--lost", "--within", "5s"]);
     assert!(code == 2 && output.contains("n4 is running"), "{output}");
     for at in [0, 3] {
-        until("the node refuses too", || machines.say(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running"));
+        until("the node also rejects the command", || {
+            machines.say(at, "Q.REMOVE n4 LOST").starts_with("-ERR n4 is running")
+        });
     }
     assert!(!machines.ask(0, "/v1/members").contains(r#""leaving":true"#));
     machines.kill(3);
@@ -82,7 +89,7 @@ fn key_listing_is_complete_or_fails() {
     let mut keys = fill(&machines, "a");
     assert_listed(&machines, &keys);
 
-    // n3 misses writes, and is listed from before it has them.
+    // n3 misses writes, and keys are listed before it has caught up.
     machines.kill(2);
     keys.extend(fill(&machines, "b"));
     assert_listed(&machines, &keys);
@@ -90,10 +97,10 @@ fn key_listing_is_complete_or_fails() {
     assert_listed(&machines, &keys);
     machines.wait_for_status("n3 is in sync", |_, output| output.starts_with("OK"));
 
-    // A node with an empty disk lists nothing, before it is admitted and while it is rebuilt.
+    // A node with an empty disk refuses to list keys, both before it is admitted and while it is being rebuilt.
     wipe(&mut machines, 1, "n2");
     machines.serve_with(1, "n2", &[]);
-    machines.wait_for_status("n2 asks", |_, output| output.contains("quorate cluster replace n2"));
+    machines.wait_for_status("n2 has requested to rejoin", |_, output| output.contains("quorate cluster replace n2"));
     assert!(machines.say(1, "SCAN 0").starts_with("-TRYAGAIN"));
     assert_listed(&machines, &keys);
     machines.kill(2);

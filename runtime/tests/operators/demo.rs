@@ -1,4 +1,4 @@
-//! `quorate demo` ends with a verdict when somebody has had enough, and leaves nothing behind however it ends.
+//! End-to-end tests of `quorate demo`: it prints a verdict when interrupted, and cleans up however it exits.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use crate::harness::PATIENCE;
 struct Demo {
     process: Child,
     output: BufReader<ChildStdout>,
-    /// Where its first node takes clients.
+    /// Client address of the first node.
     client: String,
     folder: PathBuf,
 }
@@ -26,7 +26,7 @@ impl Demo {
             .spawn()
             .unwrap();
         let mut output = BufReader::new(process.stdout.take().unwrap());
-        // The title, the nodes, and a line for all of them.
+        // The title, one line per node, and a line for the whole cluster.
         let lines: Vec<String> = (0..5).map(|_| line(&mut output)).collect();
         let words: Vec<&str> = lines[1].split_whitespace().collect();
         let folder = Path::new(words.last().unwrap()).parent().unwrap().to_owned();
@@ -40,17 +40,18 @@ impl Demo {
         line(&mut self.output)
     }
 
-    /// Ends it by a signal; returns its code, if it had time for one, and what it still said.
+    /// Sends `signal` to the demo and waits for its cleanup. Returns the exit code (`None` if it was killed) and the
+    /// remaining output.
     fn end(mut self, signal: &str) -> (Option<i32>, String) {
         let sent = Command::new("kill").args([signal, &self.process.id().to_string()]).status();
         assert!(sent.unwrap().success());
-        // To wait closes its input, and the end of that would be one more reason to end.
+        // `wait` closes stdin, and end of input would also end the demo. Keep it open so that only the signal does.
         let input = self.process.stdin.take();
         let code = self.process.wait().unwrap().code();
         drop(input);
         let until = Instant::now() + PATIENCE;
         while self.folder.exists() || TcpStream::connect(&self.client).is_ok() {
-            assert!(Instant::now() < until, "{} or its nodes are still there", self.folder.display());
+            assert!(Instant::now() < until, "{} or the demo's nodes were not cleaned up", self.folder.display());
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         let mut rest = String::new();
@@ -78,7 +79,7 @@ fn ctrl_c_asks_for_the_verdict() {
 #[test]
 fn a_demo_that_is_killed_leaves_neither_processes_nor_files() {
     let mut demo = Demo::start();
-    // Not even a node that cannot hear anything.
+    // Even a stopped (SIGSTOP) node must be cleaned up.
     assert_eq!(demo.say("stop n1"), "n1 is stopped");
     assert_eq!(demo.end("-KILL").0, None);
 }
@@ -97,7 +98,7 @@ fn what_it_costs_to_lose_the_leader_and_another_node_is_measured() {
             assert!(costs[kind][keys]["write_gap_us"]["max"].as_u64() > Some(0), "{told}");
         }
     }
-    // Nobody stands for election before its patience is over.
+    // No node starts an election before its election timeout expires.
     let after = |kind: &str| costs[kind]["next_change_us"]["max"].as_u64().unwrap();
     assert!(after("leader") > 100_000 && after("kill") > 0, "{told}");
 }
@@ -109,6 +110,7 @@ fn a_region_that_is_cut_off_serves_local_levels() {
     assert!(ended.status.success(), "{ended:?}");
     let told: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
     let count = |what: &str| told["in_cut_off_regions"][what].as_u64().unwrap();
-    // Whoever needed another region would serve none. That it is all of them takes a machine on which no request times out.
+    // If local levels depended on another region, no request would be served. Require only half, because requests may
+    // time out on a slow machine.
     assert!(told["chaos"]["region_cuts"].as_u64() > Some(0) && 2 * count("served") > count("asked"), "{told}");
 }

@@ -1,4 +1,4 @@
-//! What is shipped for those who watch a cluster, compared with what a live node tells.
+//! Checks the shipped Grafana dashboard and alert rules against the metrics that a running node exports.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use crate::harness::{Machines, PATIENCE, quorate};
 const DASHBOARD: &str = include_str!("../../deploy/grafana.json");
 const ALERTS: &str = include_str!("../../deploy/alerts.yml");
 
-/// Every metric that a text names.
+/// Returns every metric name that appears in `text`.
 fn named(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")).collect()
@@ -23,8 +23,8 @@ fn every_metric_of_dashboard_and_alerts_is_served() {
     }
     for (file, text) in [("grafana.json", DASHBOARD), ("alerts.yml", ALERTS)] {
         let named = named(text);
-        assert!(named.len() > 8, "{file} names metrics");
-        // Figures of peers come with the first heartbeats.
+        assert!(named.len() > 8, "{file} must refer to more metrics");
+        // Per-peer metrics appear only after the first heartbeats.
         let until = Instant::now() + PATIENCE;
         loop {
             let served = machines.ask(0, "/metrics");
@@ -33,7 +33,7 @@ fn every_metric_of_dashboard_and_alerts_is_served() {
             if missing.is_empty() {
                 break;
             }
-            assert!(Instant::now() < until, "{file} names {missing:?}, which no node serves");
+            assert!(Instant::now() < until, "{file} refers to {missing:?}, which the node does not export");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

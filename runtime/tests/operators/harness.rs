@@ -1,4 +1,5 @@
-//! A cluster as an operator has it: files of `quorate config new`, processes of `quorate serve`, no help from inside.
+//! A test cluster run the way an operator would: files from `quorate config new` and `quorate serve` processes, with no
+//! access to internals.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -8,38 +9,38 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// For anything that must happen at last.
+/// Timeout for anything that must eventually happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Machines {
     pub(crate) folder: tempfile::TempDir,
     processes: Vec<Option<Child>>,
-    /// How those were started that have no file of their own, by place.
+    /// Start commands of the nodes that have no configuration file of their own, by node index.
     commands: BTreeMap<usize, Command>,
-    /// Admin ports, by place.
+    /// Admin addresses, by node index.
     pub(crate) admins: Vec<String>,
-    /// Client ports, by place.
+    /// Client addresses, by node index.
     pub(crate) clients: Vec<String>,
 }
 
 impl Machines {
-    /// Founds a cluster of members with these names, and waits until all of them are ready.
+    /// Bootstraps a cluster with the given member names and waits until all members are ready.
     pub(crate) fn start(names: &[&str]) -> Self {
         Self::start_with(names, |file| file)
     }
 
-    /// The same with 16 partitions, which move sooner.
+    /// Like `start`, but with 16 partitions, so that rebalancing finishes sooner.
     pub(crate) fn start_small(names: &[&str]) -> Self {
         Self::start_with(names, |file| file.replace("partitions = 256", "partitions = 16"))
     }
 
-    /// The same, with files that somebody has edited.
+    /// Like `start`, but applies `edit` to each generated configuration file.
     pub(crate) fn start_with(names: &[&str], edit: impl Fn(String) -> String) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let members = names.iter().map(|name| format!("{name}=127.0.0.1")).collect::<Vec<_>>().join(",");
         let (code, said) = quorate(folder.path(), &["config", "new", "--members", &members]);
         assert_eq!(code, 0, "{said}");
-        // The ports that the files name may be somebody's; those that are free now take their places.
+        // The default ports may be in use, so replace them with ports that are free now.
         let listeners: Vec<_> = (0..3 * names.len()).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
         drop(listeners);
@@ -60,16 +61,16 @@ impl Machines {
         for (at, name) in names.iter().enumerate() {
             machines.serve(at, name);
         }
-        machines.wait_for_status("all of them are up", |code, said| code == 0 && said.starts_with("OK"));
+        machines.wait_for_status("all members are up", |code, said| code == 0 && said.starts_with("OK"));
         machines
     }
 
-    /// Starts the process of a member.
+    /// Starts a member's process with `cluster.bootstrap` set.
     pub(crate) fn serve(&mut self, at: usize, name: &str) {
         self.serve_with(at, name, &["--set", "cluster.bootstrap=true"]);
     }
 
-    /// Starts the process of a member with its file and these arguments.
+    /// Starts a member's process with its configuration file and `arguments`.
     pub(crate) fn serve_with(&mut self, at: usize, name: &str, arguments: &[&str]) {
         let log = File::create(self.folder.path().join(format!("{name}.log"))).unwrap();
         let process = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -83,14 +84,14 @@ impl Machines {
         self.processes[at] = Some(process.unwrap());
     }
 
-    /// Starts a node that knows one member's peer address and nothing else; returns its place.
+    /// Starts a node that knows only the peer address `seed`. Returns its index.
     pub(crate) fn join(&mut self, name: &str, seed: &str) -> usize {
         let folder = format!("{name}.{}", self.processes.len());
         let (id, data) = (format!("node.id={name}"), format!("node.data_dir={folder}"));
         self.start_elsewhere(&folder, &["--join", seed, "--set", "cluster.name=quorate", "--set", &id, "--set", &data])
     }
 
-    /// Starts a node on ports of its own, with a log of that name; returns its place.
+    /// Starts a node on newly allocated ports, logging to `<log>.log`. Returns its index.
     pub(crate) fn start_elsewhere(&mut self, log: &str, arguments: &[&str]) -> usize {
         let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let free: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
@@ -110,24 +111,24 @@ impl Machines {
         at
     }
 
-    /// Starts such a node as it was started before.
+    /// Restarts a node that `start_on_free_ports` started, with the same command.
     pub(crate) fn start_again(&mut self, at: usize) {
         self.processes[at] = Some(self.commands.get_mut(&at).unwrap().spawn().unwrap());
     }
 
-    /// `kill -9`.
+    /// Kills the node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, at: usize) {
-        let mut process = self.processes[at].take().expect("it runs");
+        let mut process = self.processes[at].take().expect("the node is running");
         process.kill().unwrap();
         process.wait().unwrap();
     }
 
-    /// The body that a node's admin port answers with.
+    /// Sends a GET request to the node's admin port and returns the response body.
     pub(crate) fn ask(&self, at: usize, path: &str) -> String {
         self.request(at, "GET", path).1
     }
 
-    /// Head and body of the answer to a request without a body.
+    /// Sends an HTTP request without a body to the node's admin port. Returns the response head and body.
     pub(crate) fn request(&self, at: usize, method: &str, path: &str) -> (String, String) {
         let mut stream = TcpStream::connect(&self.admins[at]).unwrap();
         let request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -138,20 +139,21 @@ impl Machines {
         (head.to_owned(), body.to_owned())
     }
 
-    /// The peer address of one of the first members.
+    /// Returns the peer address of one of the initial members.
     pub(crate) fn peer_address(&self, at: usize) -> String {
         let report: serde_json::Value = serde_json::from_str(&self.ask(at, "/v1/members")).unwrap();
         report["members"][at]["peer"].as_str().unwrap().to_owned()
     }
 
-    /// The value of one series of a node's metrics.
+    /// Returns the value of one metric series of the node.
     pub(crate) fn metric(&self, at: usize, series: &str) -> f64 {
         let page = self.ask(at, "/metrics");
         let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        value.unwrap_or_else(|| panic!("{series} is not served")).parse().unwrap()
+        value.unwrap_or_else(|| panic!("{series} is not exported")).parse().unwrap()
     }
 
-    /// What a node's client port answers to a line typed by hand, line ends shown as spaces.
+    /// Sends an inline RESP command to the node's client port. Returns the raw reply, with line ends replaced by
+    /// spaces.
     pub(crate) fn say(&self, at: usize, line: &str) -> String {
         let mut stream = TcpStream::connect(&self.clients[at]).unwrap();
         stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).unwrap();
@@ -160,12 +162,12 @@ impl Machines {
         answer.strip_suffix("\r\n+OK\r\n").unwrap().replace("\r\n", " ")
     }
 
-    /// What `quorate cluster status` says when it asks the first node, and how it ends.
+    /// Runs `quorate cluster status` against the first node. Returns the exit code and output.
     pub(crate) fn status(&self) -> (i32, String) {
         quorate(self.folder.path(), &["cluster", "status", "--admin", &self.admins[0]])
     }
 
-    /// Asks until it is so.
+    /// Polls the cluster status until `condition` holds for its exit code and output, and returns that output.
     pub(crate) fn wait_for_status(&self, what: &str, is_so: impl Fn(i32, &str) -> bool) -> String {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -173,7 +175,7 @@ impl Machines {
             if is_so(code, &said) {
                 return said;
             }
-            assert!(Instant::now() < until, "in vain: {what}\n{said}");
+            assert!(Instant::now() < until, "timed out waiting until {what}\n{said}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -182,30 +184,30 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         for process in self.processes.iter_mut().flatten() {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 }
 
-/// Runs a command; returns its code and all that it said.
+/// Runs `quorate` and returns its exit code and combined output.
 pub(crate) fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate")).current_dir(folder).args(arguments).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code().unwrap(), text)
 }
 
-/// Waits until it is so.
+/// Polls until `condition` holds. Panics on timeout.
 pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
     let until = Instant::now() + PATIENCE;
     while !is_so() {
-        assert!(Instant::now() < until, "in vain: {what}");
+        assert!(Instant::now() < until, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// Copies a data directory to where nothing is yet.
+/// Copies a data directory to a path that does not exist yet.
 pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-R").arg(from).arg(to).status().unwrap().success());
 }

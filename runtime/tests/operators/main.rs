@@ -1,4 +1,4 @@
-//! What an operator does, on the real binary: configure, serve, ask how it fares, watch.
+//! End-to-end tests of operator tasks on the real binary: configuring, serving, managing and monitoring a cluster.
 #![cfg(all(feature = "store", unix))]
 
 mod bench;

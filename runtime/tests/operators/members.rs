@@ -1,4 +1,4 @@
-//! Members come, go, and come back on another machine; nobody misses a key.
+//! Membership tests: no key is lost when members are added, removed or replaced by another machine.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,8 @@ fn what_is_left_of_a_cluster_goes_on_when_its_operator_says_so() {
     machines.kill(0);
     for at in others {
         for key in ["k", "lin:k", "cas:k"] {
-            // What was decided last may have been known to n1 alone: the others find it out when one of them leads.
+            // Only n1 may have known that the last entries were committed. The others learn it once one of them is
+            // elected leader.
             let until = Instant::now() + PATIENCE;
             loop {
                 let (code, said) = quorate(&folder, &["get", key, "--addr", &machines.clients[at]]);
@@ -66,15 +67,15 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
     let cluster = |words: &[&str]| quorate(&folder, &[&["cluster"], words, &["--admin", &admin]].concat());
 
     let (code, said) = cluster(&["add", "n4", "--within", "1s"]);
-    assert!(code != 0, "nobody of that name asks: {said}");
+    assert!(code != 0, "adding a node that has not requested to join must fail: {said}");
     let fourth = machines.join("n4", &seed);
-    let said = machines.wait_for_status("n4 asks", |_, said| said.contains("quorate cluster add n4"));
+    let said = machines.wait_for_status("n4 has requested to join", |_, said| said.contains("quorate cluster add n4"));
     assert!(said.starts_with("OK"), "{said}");
     let (code, said) = cluster(&["add", "n4"]);
     assert!(code == 0 && said.contains("n4 has its place"), "{said}");
     let until = Instant::now() + PATIENCE;
     while partitions(&machines, 0, "n4") < 12 {
-        assert!(Instant::now() < until, "n4 gets its share");
+        assert!(Instant::now() < until, "n4 must receive its share of partitions");
         std::thread::sleep(Duration::from_millis(50));
     }
 
@@ -90,7 +91,7 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
     let document = |path: &str| serde_json::from_str::<Value>(&machines.ask(fourth, path)).unwrap();
     let until = Instant::now() + PATIENCE;
     while document("/v1/members")["members"].as_array().unwrap().iter().any(|member| member["name"] == "n2") {
-        assert!(Instant::now() < until, "n4 learns that n2 has left");
+        assert!(Instant::now() < until, "n4 must learn that n2 has left");
         std::thread::sleep(Duration::from_millis(50));
     }
     let epochs = document("/v1/epochs");
@@ -105,12 +106,12 @@ fn a_cluster_grows_shrinks_and_moves_while_every_key_stays() {
     assert!(code != 0 && said.contains("too few members"), "{said}");
     machines.kill(1);
 
-    // Who starts again knows who came meanwhile, whatever its file says.
+    // A restarted node knows the members that were added later, although its configuration file does not list them.
     machines.kill(0);
     machines.serve(0, "n1");
-    machines.wait_for_status("n1 is back", |code, said| code == 0 && said.starts_with("OK"));
+    machines.wait_for_status("n1 is up again", |code, said| code == 0 && said.starts_with("OK"));
 
-    // The machine of n3 is gone; another one takes its place, at another address.
+    // n3's machine is lost. A new machine with a different address replaces it.
     machines.kill(2);
     let other = machines.join("n3", &seed);
     let (code, said) = cluster(&["replace", "n3"]);
@@ -131,7 +132,7 @@ fn a_member_that_has_lost_its_disk_needs_no_operator_where_that_is_allowed() {
     assert_eq!(code, 0, "{said}");
     let seed = machines.peer_address(0);
     machines.kill(2);
-    machines.wait_for_status("n3 is missed", |_, said| !said.starts_with("OK"));
+    machines.wait_for_status("n3 is reported down", |_, said| !said.starts_with("OK"));
     let other = machines.join("n3", &seed);
     let until = Instant::now() + PATIENCE;
     let get = || quorate(&folder, &["get", "lin:k", "--addr", &machines.clients[other]]);
@@ -139,14 +140,14 @@ fn a_member_that_has_lost_its_disk_needs_no_operator_where_that_is_allowed() {
         assert!(Instant::now() < until, "{:?}", get());
         std::thread::sleep(Duration::from_millis(50));
     }
-    machines.wait_for_status("n3 has its place again", |code, said| code == 0 && said.starts_with("OK"));
+    machines.wait_for_status("n3 has been replaced", |code, said| code == 0 && said.starts_with("OK"));
 }
 
 #[test]
 fn seven_members_vote_where_the_configuration_says_so() {
     let file = |file: String| file.replace("partitions = 256", "partitions = 16\nvoters = 7");
     let machines = Machines::start_with(&["n1", "n2", "n3", "n4", "n5", "n6", "n7"], file);
-    until("two more join the five of the founding", || {
+    until("two more voters have joined the five initial ones", || {
         members(&machines, 0).iter().all(|member| member["votes"] == true)
     });
 }
@@ -158,17 +159,21 @@ fn a_member_that_has_joined_starts_again_without_its_seed() {
     assert_eq!(quorate(&folder, &["put", "lin:k", "v", "--addr", &machines.clients[0]]).0, 0);
     let seed = machines.peer_address(0);
     let fourth = machines.join("n4", &seed);
-    machines.wait_for_status("n4 asks", |_, said| said.contains("quorate cluster add n4"));
+    machines.wait_for_status("n4 has requested to join", |_, said| said.contains("quorate cluster add n4"));
     let (code, said) = quorate(&folder, &["cluster", "add", "n4", "--admin", &machines.admins[0]]);
     assert_eq!(code, 0, "{said}");
-    until("n4 has its share", || partitions(&machines, 0, "n4") == 12 && machines.status().1.starts_with("OK"));
+    until("n4 has its share of partitions", || {
+        partitions(&machines, 0, "n4") == 12 && machines.status().1.starts_with("OK")
+    });
     machines.kill(0);
     machines.kill(fourth);
     machines.start_again(fourth);
     let get = |by: &str| quorate(&folder, &["get", "lin:k", "--addr", by]);
-    until("n4 serves", || get(&machines.clients[fourth]) == (0, "v".to_owned()));
+    until("n4 serves requests", || get(&machines.clients[fourth]) == (0, "v".to_owned()));
 
-    // Who has never heard of the cluster has to wait, and says so.
+    // A node that has never reached the cluster must wait for a seed, and reports that.
     let fifth = machines.join("n5", &seed);
-    until("n5 answers", || get(&machines.clients[fifth]).1.contains("waits for one of cluster.seeds"));
+    until("n5 reports that it is waiting for a seed", || {
+        get(&machines.clients[fifth]).1.contains("waits for one of cluster.seeds")
+    });
 }

@@ -1,4 +1,4 @@
-//! `record.node`: a real node's life, lived again.
+//! Tests `record.node`: a recording of a real node's inputs can be replayed.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ fn a_node_that_was_recorded_is_lived_again_and_a_difference_is_named() {
     for key in ["k", "lin:k", "sib:k"] {
         assert_eq!(quorate(&folder, &["put", key, "v", "--addr", &machines.clients[0]]).0, 0);
     }
-    // What is recorded is written behind the node's back, a moment later.
+    // The recording is written asynchronously, so wait for it.
     let is_written =
         || fs::read_to_string(folder.join("n1.node.jsonl")).is_ok_and(|life| life.contains("\"outcome\":\"Stored\""));
     let until = Instant::now() + Duration::from_secs(20);
@@ -26,10 +26,10 @@ fn a_node_that_was_recorded_is_lived_again_and_a_difference_is_named() {
     let (code, said) = quorate(&folder, &["replay", "n1.node.jsonl"]);
     assert!(code == 0 && said.starts_with("OK  ") && said.ends_with("each answered as it was recorded\n"), "{said}");
 
-    // Another answer to the same question, and a line that was being written when the process died.
+    // Change one recorded output, and append a partial line as a crash would leave it.
     let life = fs::read_to_string(folder.join("n1.node.jsonl")).unwrap();
     let log = fs::read_to_string(folder.join("n1.log")).unwrap();
-    assert!(life.contains("\"outcome\":\"Stored\""), "no answer to a write was recorded:\n{log}");
+    assert!(life.contains("\"outcome\":\"Stored\""), "no write reply was recorded:\n{log}");
     let other = life.replacen("\"outcome\":\"Stored\"", "\"outcome\":\"Missing\"", 1) + "{\"now\":[1";
     fs::write(folder.join("other.node.jsonl"), other).unwrap();
     let (code, said) = quorate(&folder, &["replay", "other.node.jsonl"]);

@@ -1,4 +1,4 @@
-//! `quorate cluster hints`, `repair` and `merkle`: from a member that was away to copies that are the same.
+//! End-to-end tests of `quorate cluster hints`, `repair` and `merkle`: replicas converge after a member was down.
 
 use crate::harness::{Machines, PATIENCE, quorate};
 use std::collections::BTreeSet;
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 #[test]
 fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal() {
-    // Nobody compares by himself: whatever is found the same here was asked for.
+    // Disable periodic anti-entropy, so that only the explicit repair commands compare replicas.
     let mut machines =
         Machines::start_with(&["n1", "n2", "n3"], |file| format!("{file}\n[timeouts]\nrepair = \"0ms\"\n"));
     let folder = machines.folder.path().to_owned();
     let admin = machines.admins[0].clone();
     let cluster = |words: &[&str]| quorate(&folder, &[&["cluster"], words, &["--admin", &admin]].concat());
-    assert_eq!(cluster(&["hints"]), (0, "nobody has missed anything that is kept\n".to_owned()));
+    assert_eq!(cluster(&["hints"]), (0, "no hints are pending\n".to_owned()));
     let (code, said) = cluster(&["merkle"]);
     assert!(
         code == 1 && said.starts_with("NOT YET  copies of n1 and n2, n1 and n3, n2 and n3 were not found"),
@@ -23,7 +23,7 @@ fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal
     );
 
     machines.kill(2);
-    machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
+    machines.wait_for_status("n3 is reported down", |_, said| said.contains("n3 down"));
     for number in 0..20 {
         let put = ["put", &format!("k{number}"), "v", "--addr", &machines.clients[0]];
         assert_eq!(quorate(&folder, &put).0, 0);
@@ -38,8 +38,8 @@ fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal
         assert!(home.contains(expected), "{said}");
     }
     let tags = homes.iter().filter(|home| !home.starts_with("n3 ")).map(|home| home.rsplit(' ').next());
-    assert_eq!(tags.collect::<BTreeSet<_>>().len(), 1, "the same tag\n{said}");
-    machines.wait_for_status("writes are kept for n3", |_, said| said.contains("n3 has missed writes in "));
+    assert_eq!(tags.collect::<BTreeSet<_>>().len(), 1, "both reachable replicas must report the same tag\n{said}");
+    machines.wait_for_status("hints are stored for n3", |_, said| said.contains("n3 has missed writes in "));
     let (_, said) = quorate(&folder, &["key", "explain", "k7", "--addr", &machines.clients[0]]);
     let lacking = said.lines().find(|home| home.starts_with("n3 ")).unwrap_or_default();
     assert!(lacking.contains("away  what it has missed: n"), "{said}");
@@ -51,11 +51,11 @@ fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal
     assert!(code == 1 && said.starts_with("EQUAL BUT FOR n3  which did not answer"), "{said}");
 
     machines.serve(2, "n3");
-    machines.wait_for_status("n3 is back", |code, _| code == 0);
+    machines.wait_for_status("n3 is up again", |code, _| code == 0);
     let (code, said) = cluster(&["repair"]);
     assert!(code == 0 && said.starts_with("EQUAL  all copies are the same\n"), "{said}");
-    // Notes go a moment after what they name has arrived.
-    machines.wait_for_status("nothing is kept for n3", |_, said| !said.contains("has missed writes"));
+    // Hints are deleted shortly after their writes have been delivered.
+    machines.wait_for_status("no hints remain for n3", |_, said| !said.contains("has missed writes"));
     let (code, said) = cluster(&["merkle"]);
     assert!(code == 0 && said.starts_with("EQUAL  all copies were found the same within the last "), "{said}");
     let held = |at: usize| quorate(&folder, &["get", "k7", "--level", "one", "--addr", &machines.clients[at]]);
@@ -66,7 +66,7 @@ fn what_a_member_has_missed_is_kept_and_brought_and_all_know_that_they_are_equal
     assert!(told["bytes"].as_u64().unwrap() > 3 * 100, "{said}");
 }
 
-/// Writes that a log of two segments does not keep: a table that goes now is lost.
+/// Writes more data than a two-segment WAL retains, so that a deleted table cannot be recovered from the WAL.
 fn write_much(address: &str) {
     let mut stream = TcpStream::connect(address).unwrap();
     let mut answers = BufReader::new(stream.try_clone().unwrap()).lines();
@@ -99,12 +99,12 @@ fn a_member_that_has_lost_some_of_its_copies_is_brought_the_rest_and_asks_nobody
     let log = || fs::read_to_string(folder.join("n3.log")).unwrap();
     let until = Instant::now() + PATIENCE;
     while !log().contains("it has passed") {
-        assert!(Instant::now() < until, "what is lost must be given up:\n{}", log());
+        assert!(Instant::now() < until, "the node must discard the lost data and recover:\n{}", log());
         std::thread::sleep(Duration::from_millis(50));
     }
     assert!(log().contains("is lost"), "{}", log());
-    machines.wait_for_status("all copies are whole", |code, said| code == 0 && said.starts_with("OK"));
-    // What it holds itself, and not what it asks others for.
+    machines.wait_for_status("all replicas are in sync", |code, said| code == 0 && said.starts_with("OK"));
+    // Read at level `one`, so that the value comes from the node's own replica.
     let held = quorate(&folder, &["get", "k", "--level", "one", "--addr", &machines.clients[2]]);
     assert_eq!(held, (0, "v".to_owned()));
     let (_, said) = quorate(&folder, &["key", "explain", "sib:k", "--addr", &machines.clients[0]]);

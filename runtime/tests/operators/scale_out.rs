@@ -1,4 +1,4 @@
-//! Adding several nodes: each gets an id of its own, in whatever order they start and are added.
+//! Tests of adding multiple nodes: each gets a unique ID, in whatever order they are started and added.
 
 use serde_json::Value;
 
@@ -10,9 +10,9 @@ fn ids(machines: &Machines) -> Vec<u64> {
 }
 
 fn add(machines: &Machines, name: &str) {
-    // Nodes that were offered the same id by different seeds are each seen by some members only.
+    // If different seeds offered the same ID to two nodes, each node is visible to only some members.
     let asks = |at| machines.ask(at, "/v1/members").contains(&format!("\"{name}\""));
-    until("the node asks", || (0..3).any(asks));
+    until("the node has requested to join", || (0..3).any(asks));
     let arguments = ["cluster", "add", name, "--within", "60s", "--admin", &machines.admins[0]];
     let (code, output) = quorate(machines.folder.path(), &arguments);
     assert_eq!(code, 0, "{output}");
@@ -26,7 +26,7 @@ fn nodes_added_one_after_another_all_join() {
         machines.join(name, &seed);
         add(&machines, name);
     }
-    until("all are members", || ids(&machines) == [1, 2, 3, 4, 5, 6]);
+    until("all nodes are members", || ids(&machines) == [1, 2, 3, 4, 5, 6]);
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn nodes_started_together_all_join() {
         machines.join(name, seed);
     }
     ["n5", "n4", "n6"].into_iter().for_each(|name| add(&machines, name));
-    until("all are members", || ids(&machines).len() == 6);
+    until("all nodes are members", || ids(&machines).len() == 6);
 }
 
 #[test]
@@ -45,11 +45,11 @@ fn node_that_was_stopped_while_another_took_its_id_joins_with_a_new_one() {
     let mut machines = Machines::start_small(&["n1", "n2", "n3"]);
     let seed = machines.peer_address(0);
     let late = machines.join("late", &seed);
-    machines.wait_for_status("it asks", |_, output| output.contains("quorate cluster add late"));
+    machines.wait_for_status("the node has requested to join", |_, output| output.contains("quorate cluster add late"));
     machines.kill(late);
     machines.join("early", &seed);
     add(&machines, "early");
     machines.start_again(late);
     add(&machines, "late");
-    until("both are members", || ids(&machines).len() == 5);
+    until("both nodes are members", || ids(&machines).len() == 5);
 }

@@ -1,4 +1,4 @@
-//! Settings that differ between members.
+//! Tests that settings which differ between members are reported.
 
 use std::fs;
 
@@ -11,19 +11,22 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     let log = |name: &str| fs::read_to_string(folder.join(format!("{name}.log"))).unwrap();
     machines.kill(2);
     machines.serve_with(2, "n3", &["--set", "timeouts.lease=2s", "--set", "storage.max_value=1KiB"]);
-    let output =
-        machines.wait_for_status("it names the setting", |_, output| output.contains("timeouts.lease differs"));
+    let output = machines.wait_for_status("the status names the differing setting", |_, output| {
+        output.contains("timeouts.lease differs")
+    });
     assert!(output.contains("250ms on n1, n2") && output.contains("2s on n3"), "{output}");
     assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
-    until("n1 logs it", || log("n1").contains("or on release 0.1.0: n3"));
+    until("n1 logs the difference", || log("n1").contains("or on release 0.1.0: n3"));
 
     machines.kill(2);
     machines.serve_with(2, "n3", &[]);
-    machines.wait_for_status("all are equal", |_, output| output.starts_with("OK") && !output.contains("differs"));
+    machines.wait_for_status("the settings are equal on all members", |_, output| {
+        output.starts_with("OK") && !output.contains("differs")
+    });
     assert!(log("n3").contains("this node starts in 2.3 s"), "{}", log("n3"));
 
     machines.kill(2);
     machines.serve_with(2, "n3", &[]);
-    until("n3 serves", || log("n3").contains("serving"));
-    assert!(!log("n3").contains("lease.wait"), "unchanged settings need no wait");
+    until("n3 serves requests", || log("n3").contains("serving"));
+    assert!(!log("n3").contains("lease.wait"), "unchanged settings must not delay the start");
 }

@@ -1,10 +1,10 @@
-//! An answer for which others stood in for homes says so, through whichever door it was asked for.
+//! Checks that a reply served by a sloppy quorum is marked as such over RESP, HTTP and the CLI.
 
 use serde_json::Value;
 
 use crate::harness::{Machines, quorate};
 
-/// Two copies among three members: the third can stand in.
+/// A keyspace with two replicas among three members, so that the third member can be a fallback replica.
 const KEYSPACE: &str = "\n[[keyspace]]\nprefix = \"loose:\"\nn = 2\nr = 2\nw = 2\nsloppy = true\n";
 
 #[test]
@@ -22,14 +22,14 @@ fn a_sloppy_answer_is_never_called_a_quorum() {
         let answer: Value = serde_json::from_str(&run(&[words, &["-q", "--format", "json"]].concat()).1).unwrap();
         (answer["sloppy"].as_bool().unwrap(), answer["hints"].as_u64().unwrap())
     };
-    // Nobody stands in at this level, however slow a home is.
+    // Level `all` never uses a fallback replica, however slow a replica is.
     let said = machines.say(0, &format!("Q.PUT {key} v LEVEL all META"));
     assert!(said.contains("level $3 all") && !said.contains("hints"), "{said}");
     assert_eq!(told(&["put", &key, "v", "--level", "all"]), (false, 0));
     assert!(!machines.request(0, "PUT", &format!("{path}?level=all")).0.contains("sloppy"));
 
     machines.kill(2);
-    machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
+    machines.wait_for_status("n3 is reported down", |_, said| said.contains("n3 down"));
     for line in [format!("Q.PUT {key} v LEVEL quorum META"), format!("Q.GET {key} LEVEL quorum META")] {
         let said = machines.say(0, &line);
         assert!(said.contains("level $6 sloppy") && said.contains("hints :1") && !said.contains("quorum"), "{said}");

@@ -1,4 +1,5 @@
-//! Members that run on data which must not count: nobody takes them for a copy, and their operator can bring them back.
+//! Tests of members that run on stale or damaged data: they are fenced, no peer counts them as a replica, and an
+//! operator can replace them.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -12,10 +13,10 @@ fn three() -> Machines {
 
 fn put(machines: &Machines, key: &str) {
     let put = ["put", key, "v", "--level", "all", "--addr", &machines.clients[0]];
-    until("every member has it", || quorate(machines.folder.path(), &put).0 == 0);
+    until("every member has stored the key", || quorate(machines.folder.path(), &put).0 == 0);
 }
 
-/// n3 runs on a copy of its data directory that lacks the key `later`.
+/// Returns a cluster in which n3 runs on a backup of its data directory that predates the key `later`.
 fn restored() -> Machines {
     let mut machines = three();
     let (data, older) = (machines.folder.path().join("n3.data"), machines.folder.path().join("older"));
@@ -27,7 +28,7 @@ fn restored() -> Machines {
     fs::remove_dir_all(&data).unwrap();
     copy(&older, &data);
     machines.serve(2, "n3");
-    machines.wait_for_status("n3 is refused", |_, said| said.contains("an old copy was restored"));
+    machines.wait_for_status("n3 is fenced", |_, said| said.contains("an old copy was restored"));
     machines
 }
 
@@ -43,12 +44,13 @@ fn a_member_on_an_old_copy_is_counted_by_nobody() {
         wait_for_members_up(&machines, at, up);
         assert!(machines.ask(at, "/metrics").contains("\nquorate_cluster_failures_tolerated 0\n"));
     }
-    let said = machines.wait_for_status("nothing is to spare", |_, said| said.contains("no other member may fail"));
+    let said = machines
+        .wait_for_status("no further failure is tolerated", |_, said| said.contains("no other member may fail"));
     assert!(said.starts_with("DEGRADED") && !said.contains("look at the network"), "{said}");
-    // It has forgotten whatever it had held against n3.
+    // A restart clears n1's in-memory record that n3 is fenced.
     machines.kill(0);
     machines.serve(0, "n1");
-    machines.wait_for_status("n1 is back", |code, said| code != 69 && said.starts_with("DEGRADED"));
+    machines.wait_for_status("n1 is up again", |code, said| code != 69 && said.starts_with("DEGRADED"));
     wait_for_members_up(&machines, 0, 2);
     machines.kill(1);
     let said = machines.wait_for_status("there is no quorum", |_, said| said.starts_with("FAIL"));
@@ -63,37 +65,45 @@ fn a_refused_twin_leaves_the_sound_member_alone() {
     copy(&folder.join("n1.data"), &folder.join("twin"));
     machines.serve(0, "n1");
     put(&machines, "later");
-    // n1 calls all others, and so does its twin.
+    // n1 initiates the connections to all other members, and so does its clone.
     let twin = machines.start_elsewhere("twin", &["--config", "n1.toml", "--set", "node.data_dir=twin"]);
     let twin = machines.admins[twin].clone();
     let by_twin = |words: &[&str]| quorate(&folder, &[&["cluster"], words, &["--admin", &twin]].concat());
-    until("it is refused by name", || fs::read_to_string(folder.join("twin.log")).unwrap().contains("refuses it"));
+    until("the clone logs that it is rejected", || {
+        fs::read_to_string(folder.join("twin.log")).unwrap().contains("refuses it")
+    });
     wait_for_members_up(&machines, 3, 0);
-    until("all is well, whoever is asked first", || by_twin(&["status"]).1.starts_with("OK"));
+    until("the status is OK even when queried through the clone", || by_twin(&["status"]).1.starts_with("OK"));
     let (code, said) = by_twin(&["replace", "n1"]);
-    assert!(code == 0 && !said.contains("aside"), "the member is whole as it is: {said}");
+    assert!(code == 0 && !said.contains("aside"), "the real member is intact and must not be replaced: {said}");
     assert!(!folder.join("twin/aside-1").exists() && !folder.join("n1.data/aside-1").exists());
     put(&machines, "beside the twin");
 }
 
-/// Replaces n3, asking that admin port; then n3 holds the key `later`, and has kept what it had.
+/// Replaces n3 through the admin port of node `admin`. Asserts that n3 then holds the key `later` and has moved its old
+/// data aside.
 fn replace(machines: &Machines, admin: usize) {
     let folder = machines.folder.path();
-    let said = machines.wait_for_status("it says what helps", |_, said| said.contains("quorate cluster replace n3"));
+    let said = machines.wait_for_status("the status suggests the replace command", |_, said| {
+        said.contains("quorate cluster replace n3")
+    });
     assert!(said.contains(" refused "), "{said}");
     let (code, said) =
         quorate(folder, &["cluster", "replace", "n3", "--within", "2m", "--admin", &machines.admins[admin]]);
     assert!(code == 0 && said.contains("WHOLE  n3"), "{said}");
-    machines.wait_for_status("all are whole", |_, said| said.starts_with("OK"));
+    machines.wait_for_status("all replicas are in sync", |_, said| said.starts_with("OK"));
     let get = ["get", "later", "--level", "all", "--addr", &machines.clients[2]];
-    until("n3 answers for it", || quorate(folder, &get) == (0, "v".to_owned()));
+    until("n3 serves the key", || quorate(folder, &get) == (0, "v".to_owned()));
     assert!(folder.join("n3.data/aside-1/tree").exists());
-    assert!(fs::read_to_string(folder.join("n3.log")).unwrap().contains("n3.data/aside-1"), "it says where");
+    assert!(
+        fs::read_to_string(folder.join("n3.log")).unwrap().contains("n3.data/aside-1"),
+        "the log must name the directory that holds the old data"
+    );
 }
 
 #[test]
 fn an_old_copy_comes_back_under_a_new_life() {
-    // It is started with cluster.bootstrap, as ever, and is the only one whose admin port is named.
+    // n3 runs with `cluster.bootstrap` as usual, and the command is given only n3's admin address.
     replace(&restored(), 2);
 }
 
@@ -102,11 +112,12 @@ fn a_member_with_a_damaged_log_is_shut_out_until_it_is_replaced() {
     let mut machines = three();
     let data = machines.folder.path().join("n3.data");
     put(&machines, "later");
-    until("it has noted how far its log has come", || data.join("tree.ledger").exists());
+    until("n3 has persisted its WAL position", || data.join("tree.ledger").exists());
     machines.kill(2);
     fs::remove_dir_all(data.join("log")).unwrap();
     machines.serve(2, "n3");
-    let said = machines.wait_for_status("n3 says why", |_, said| said.contains("acknowledged state is lost"));
+    let said =
+        machines.wait_for_status("n3 reports why it is fenced", |_, said| said.contains("acknowledged state is lost"));
     assert!(!said.starts_with("OK"), "{said}");
     wait_for_members_up(&machines, 0, 2);
     replace(&machines, 0);

@@ -1,8 +1,8 @@
-//! `quorate cluster status`, asked while real nodes come and go.
+//! End-to-end tests of `quorate cluster status` while nodes are killed and restarted.
 
 use crate::harness::{Machines, quorate};
 
-/// The verdict of the first line, and what stands behind its epoch.
+/// Splits the first line of the output into the verdict and the summary that follows the epoch.
 fn headline(said: &str) -> (&str, &str) {
     let (verdict, rest) = said.lines().next().unwrap().split_once("  quorate, epoch ").expect(said);
     let (epoch, summary) = rest.split_once(": ").expect(said);
@@ -16,7 +16,7 @@ fn the_first_line_says_who_is_down_and_what_still_works() {
     let said = machines.status().1;
     assert_eq!(headline(&said), ("OK", "all 3 members are up; in all 256 partitions any one member may fail"));
     machines.kill(2);
-    let said = machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
+    let said = machines.wait_for_status("n3 is reported down", |_, said| said.contains("n3 down"));
     let (verdict, summary) = headline(&said);
     assert!(verdict == "DEGRADED" && summary.starts_with("n3 down for "), "{said}");
     assert!(summary.ends_with("; every key can be read and written; in all 256 partitions no other member may fail"));
@@ -33,7 +33,7 @@ fn the_first_line_says_who_is_down_and_what_still_works() {
     assert!(verdict == "FAIL" && summary.starts_with("n2 down for "), "{said}");
     machines.serve(1, "n2");
     machines.serve(2, "n3");
-    machines.wait_for_status("both are back", |code, said| code == 0 && said.starts_with("OK"));
+    machines.wait_for_status("both nodes are up again", |code, said| code == 0 && said.starts_with("OK"));
     let json = ["cluster", "status", "--admin", &machines.admins[1], "--format", "json"];
     let (_, said) = quorate(machines.folder.path(), &json);
     let report: serde_json::Value = serde_json::from_str(&said).unwrap();
@@ -41,7 +41,7 @@ fn the_first_line_says_who_is_down_and_what_still_works() {
     let members = report["members"].as_array().unwrap();
     assert!(
         members.iter().all(|member| member["node"]["state"] == "ready"),
-        "one that answers names the others: {said}"
+        "one reachable node must be enough to find the others: {said}"
     );
 }
 

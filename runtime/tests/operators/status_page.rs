@@ -1,4 +1,5 @@
-//! The status page in a real browser: chromium, or whatever `$CHROMIUM` names. Without one the test says so and passes.
+//! Tests the status page in Chromium, or in the browser that `$CHROMIUM` names. Without a browser, the test prints a
+//! notice and passes.
 
 use std::process::{Command, Stdio};
 
@@ -6,7 +7,7 @@ use crate::harness::Machines;
 
 const EVIL: &str = "<img src=x onerror=alert(1)>";
 
-/// The page as the browser holds it after some seconds; `None` without a browser.
+/// Returns the page's DOM after a few seconds of virtual time, or `None` if there is no browser.
 fn browse(url: &str) -> Option<String> {
     let browser = std::env::var("CHROMIUM").unwrap_or_else(|_| "chromium".to_owned());
     let profile = tempfile::tempdir().unwrap();
@@ -27,10 +28,10 @@ fn the_page_says_who_is_down_with_script_and_without() {
         file.replace("name = \"quorate\"", &format!("name = {EVIL:?}")).replace("\"lin:\"", &format!("{EVIL:?}"))
     });
     machines.kill(2);
-    machines.wait_for_status("n3 is missed", |_, said| said.contains("n3 down"));
+    machines.wait_for_status("n3 is reported down", |_, said| said.contains("n3 down"));
     let url = format!("http://{}/ui/", machines.admins[0]);
     let Some(page) = browse(&url) else {
-        println!("skipped: there is no chromium");
+        println!("skipped: Chromium not found");
         return;
     };
     assert!(page.contains("<h1 id=\"word\">DEGRADED</h1>"), "{page}");
@@ -38,8 +39,12 @@ fn the_page_says_who_is_down_with_script_and_without() {
     let row = |page: &str| page.split("<tr>").find(|row| row.contains(">n3</td>")).unwrap().to_owned();
     let live = page.split("id=\"live\"").nth(1).unwrap();
     assert!(row(live).contains("■ down for"), "{live}");
-    assert_eq!(live.matches("class=\"quorum\"").count(), 256, "each partition lacks a copy: {live}");
-    // Without script the browser shows what came, and nothing happens to it.
+    assert_eq!(
+        live.matches("class=\"quorum\"").count(),
+        256,
+        "every partition must be shown with a missing replica: {live}"
+    );
+    // Without the script, the browser shows the server-rendered page unchanged.
     let came = machines.ask(0, "/ui/");
     let (before, _) = came.split_once("<script").unwrap();
     let file = machines.folder.path().join("plain.html");
@@ -49,7 +54,7 @@ fn the_page_says_who_is_down_with_script_and_without() {
     for page in [&page, &plain] {
         assert!(
             !page.contains("<img") && page.contains("&lt;img src=x onerror=alert(1)&gt;"),
-            "names are texts: {page}"
+            "names must be escaped: {page}"
         );
     }
 }

@@ -4,7 +4,7 @@
 //! keep an old name with `pub use New as Old` or a `#[deprecated]` wrapper, and add no field or variant to a released
 //! type. Never edit the fixtures. `runtime/tests/released_api/generate` records a new release.
 
-// Released code is frozen, so neither rustfmt nor a lint may ask for a change in it.
+// Released code is frozen, so it is exempt from rustfmt and lints.
 #[rustfmt::skip]
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/c59d46f/mod.rs"]

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub(crate) type Facts = BTreeSet<String>;
 
-/// The facts of a sequence of JSON documents, or the words of any other text.
+/// Returns the facts of a sequence of JSON documents, or the words of any other text.
 pub(crate) fn of_output(text: &str) -> Facts {
     let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     let Ok(documents) = documents else { return words(text) };

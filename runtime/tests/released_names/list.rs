@@ -40,7 +40,7 @@ pub(crate) fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released_names/fixtures")
 }
 
-/// The entries of all lists.
+/// Returns the entries of all lists.
 pub(crate) fn entries() -> Vec<Entry> {
     LISTS.into_iter().flat_map(read).collect()
 }

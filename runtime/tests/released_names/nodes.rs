@@ -1,4 +1,4 @@
-//! A temporary folder, and processes of `quorate serve` in it on loopback ports.
+//! Runs `quorate serve` processes on loopback ports in a temporary directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -37,12 +37,12 @@ pub(crate) struct Nodes {
     folder: tempfile::TempDir,
     members: BTreeMap<&'static str, Addresses>,
     processes: BTreeMap<&'static str, Child>,
-    /// Processes started so far. It numbers their logs.
+    /// Number of processes started so far, used to number their logs.
     started: usize,
 }
 
 impl Nodes {
-    /// Creates the folder with a copy of `fixtures/inputs`, and starts nothing.
+    /// Creates the directory with a copy of `fixtures/inputs`. Starts no node.
     pub(crate) fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         for input in fs::read_dir(fixtures().join("inputs")).unwrap().map(Result::unwrap) {
@@ -56,12 +56,12 @@ impl Nodes {
         self.folder.path()
     }
 
-    /// The addresses of `n1`, which answers all probes.
+    /// Returns the addresses of `n1`, which answers all probes.
     pub(crate) fn first(&self) -> &Addresses {
         &self.members["n1"]
     }
 
-    /// The binary under test, in the folder and without the caller's environment.
+    /// Returns a command for the binary under test. It runs in the temporary directory and inherits only `PATH`.
     pub(crate) fn quorate(&self) -> Command {
         let binary = std::env::var_os("QUORATE_TEST_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_quorate").into());
         let mut command = Command::new(binary);
@@ -70,7 +70,7 @@ impl Nodes {
         command
     }
 
-    /// Starts `n1` as a cluster of its own, and waits until it handles signals.
+    /// Starts `n1` as a single-node cluster and waits until it handles signals.
     pub(crate) fn start_single(&mut self) {
         let password = self.folder().join("password");
         fs::write(&password, "released-password").unwrap();
@@ -108,12 +108,12 @@ impl Nodes {
         assert!(Command::new("kill").args(arguments).status().unwrap().success());
     }
 
-    /// How `n1` exited, or `None` while it runs.
+    /// Returns the exit status of `n1`, or `None` while it is running.
     pub(crate) fn first_exit(&mut self) -> Option<ExitStatus> {
         self.processes.get_mut("n1").expect("the node was started").try_wait().unwrap()
     }
 
-    /// The logs of all processes started so far.
+    /// Returns the logs of all processes started so far.
     pub(crate) fn logs(&self) -> String {
         (1..=self.started).map(|number| self.log(number) + "\n").collect()
     }
@@ -163,7 +163,8 @@ impl Addresses {
     }
 }
 
-/// A free port below the ephemeral range, so that no outgoing connection takes it while its node is down.
+/// Returns an address with a free port below the ephemeral range, so that no outgoing connection takes the port while
+/// its node is down.
 fn free_address() -> String {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let first = 10_000 + std::process::id() % 200 * 100;

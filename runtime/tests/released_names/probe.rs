@@ -24,7 +24,7 @@ use crate::{clients, source};
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) facts: Facts,
-    /// What the product printed, for the message of a failure.
+    /// The product's output, for use in failure messages.
     pub(crate) output: String,
 }
 
@@ -81,7 +81,8 @@ fn quorate(nodes: &Nodes, environment: &[&str], arguments: &[&str]) -> io::Resul
     Ok(Found { facts, output: format!("{}\n{stdout}{}", output.status, String::from_utf8_lossy(&output.stderr)) })
 }
 
-/// The parser rejects an unknown subcommand, flag or value before it reaches `--help`, and then runs nothing.
+/// Finds the `arguments` that the parser accepts. It rejects an unknown subcommand, flag or value before it reaches
+/// `--help`; otherwise it prints help and runs nothing.
 fn parses(nodes: &Nodes, prefix: &[&str], arguments: &[String]) -> io::Result<Found> {
     let mut found = Found::default();
     for argument in arguments {

@@ -7,7 +7,7 @@ use cargo_metadata::MetadataCommand;
 
 use crate::facts::{Facts, is_in_word};
 
-/// The first word of every string literal, and `ev=word` where the literal is a log line's `ev`.
+/// Returns the first word of every string literal, plus `ev=word` where the literal is the `ev` field of a log line.
 pub(crate) fn literals() -> Facts {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
     let metadata = MetadataCommand::new().no_deps().manifest_path(manifest).exec().unwrap();

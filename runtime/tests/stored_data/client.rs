@@ -1,4 +1,4 @@
-//! A minimal RESP2 client, and polling.
+//! A minimal RESP2 client and a polling helper.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -30,13 +30,13 @@ impl Reply {
         items
     }
 
-    /// A field of a map, which RESP2 sends as an array of names and values.
+    /// Returns a field of a map, which RESP2 sends as an array of names and values.
     pub(crate) fn field(&self, name: &str) -> &Self {
         &self.items().chunks(2).find(|pair| pair[0].text() == name).unwrap()[1]
     }
 }
 
-/// Sends one command on a new connection. An error reply is an error.
+/// Sends one command on a new connection. An error reply is returned as `Err`.
 pub(crate) fn call(port: u16, words: &[&[u8]]) -> io::Result<Reply> {
     let mut request = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {

@@ -1,4 +1,5 @@
-//! What a fixture holds according to the release that wrote it, and the comparison with what nodes answer.
+//! The expected contents of a fixture, as recorded by the release that wrote it, and their comparison with a node's
+//! replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -35,12 +36,12 @@ impl From<String> for Hex {
 }
 
 impl Expected {
-    /// Keys that the replicas of this node held when it stopped.
+    /// Returns the keys that the replicas on node `name` held when it stopped.
     pub(crate) fn held_by(&self, name: &str) -> BTreeSet<Vec<u8>> {
         self.held[name].iter().map(|key| key.0.clone()).collect()
     }
 
-    /// Keys for which other nodes have pending hints for this one.
+    /// Returns the keys for which other nodes hold pending hints for node `name`.
     pub(crate) fn hinted_for(&self, name: &str) -> BTreeSet<Vec<u8>> {
         self.hinted[name].iter().map(|key| key.0.clone()).collect()
     }
@@ -62,7 +63,7 @@ impl Expected {
                 let before = now_ms();
                 let left: i64 = node.call(&[b"PTTL", key]).text().parse().unwrap();
                 let answered_at = expires_at_ms - left - clock_offset_s * 1_000;
-                // The fixture's deadline was taken shortly before the write.
+                // The fixture's expiry time was computed shortly before the write, so allow some slack.
                 assert!((before - 5_000..=now_ms() + 5_000).contains(&answered_at), "{shown} has {left} ms left");
             }
         }

@@ -29,15 +29,17 @@ static SHIM: LazyLock<PathBuf> = LazyLock::new(|| {
     library
 });
 
-/// By the scenario's folder. Some tests unpack a fixture hundreds of times, and parsing is the slowest part.
+/// Parsed expectations, cached by scenario directory. Some tests unpack a fixture hundreds of times, and parsing is the
+/// slowest part.
 static EXPECTED: Mutex<BTreeMap<PathBuf, Arc<Expected>>> = Mutex::new(BTreeMap::new());
 
 /// One scenario of one release.
 pub(crate) struct Fixture {
     folder: TempDir,
-    /// By node and key in `[listen]`: the configured port, and a socket that reserves a free one without listening.
+    /// For each node and `[listen]` key: the configured port, and a socket that reserves a free port without listening
+    /// on it.
     ports: BTreeMap<(String, &'static str), (u16, Socket)>,
-    /// Makes the nodes' clocks continue one minute after the fixture was written.
+    /// Clock offset that makes the nodes start one minute after the fixture was written.
     clock_offset_s: i64,
     pub(crate) expected: Arc<Expected>,
 }
@@ -49,7 +51,7 @@ pub(crate) struct Output {
     pub(crate) stderr: String,
 }
 
-/// The folder of a release's fixtures.
+/// Returns the directory of a release's fixtures.
 pub(crate) fn stored(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(commit).join("stored")
 }
@@ -76,12 +78,12 @@ impl Fixture {
         self.folder.path().canonicalize().unwrap().join(name)
     }
 
-    /// The free port that stands for the address `listen.KEY` of a node.
+    /// Returns the free port that replaces the node's configured `listen.KEY` port.
     pub(crate) fn port(&self, name: &str, key: &'static str) -> u16 {
         local_port(&self.ports[&(name.to_owned(), key)].1)
     }
 
-    /// `quorate` with these arguments, separated by spaces, in the fixture's folder.
+    /// Returns a `quorate` command that runs in the fixture's directory. `arguments` are separated by spaces.
     pub(crate) fn command(&self, arguments: &str) -> Command {
         let ports: Vec<_> = self.ports.values().map(|(port, free)| format!("{port}:{}", local_port(free))).collect();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -97,7 +99,8 @@ impl Fixture {
         let mut command = self.command(arguments);
         command.stdout(File::create(&stdout).unwrap());
         let mut process = Node::spawn(command, None, self.path("stderr"));
-        let code = poll(|| process.exit_code().ok_or_else(|| format!("it still runs:\n{}", process.log())));
+        let code =
+            poll(|| process.exit_code().ok_or_else(|| format!("the process is still running:\n{}", process.log())));
         Output { code, stdout: fs::read_to_string(stdout).unwrap(), stderr: process.log() }
     }
 
@@ -115,13 +118,13 @@ impl Fixture {
         self.expected.verify(node, self.clock_offset_s);
     }
 
-    /// The log segments of a node, oldest first.
+    /// Returns the WAL segments of a node, oldest first.
     pub(crate) fn segments(&self, name: &str) -> Vec<PathBuf> {
         let files = entries(&self.path(&format!("{name}.data/log")));
         files.into_iter().filter(|file| file.extension().is_some_and(|extension| extension == "wal")).collect()
     }
 
-    /// The path and a checksum of everything below a folder, for comparing it before and after a command.
+    /// Returns the path and checksum of every entry under a directory, to compare it before and after a command.
     pub(crate) fn checksums(&self, name: &str) -> BTreeMap<PathBuf, u64> {
         let (mut checksums, mut pending) = (BTreeMap::new(), vec![self.path(name)]);
         let mut buffer = vec![0; 1 << 20];
@@ -149,7 +152,7 @@ impl Output {
     }
 }
 
-/// The entries of a folder, sorted.
+/// Returns the sorted entries of a directory.
 pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut entries: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     entries.sort();

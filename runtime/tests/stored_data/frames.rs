@@ -1,4 +1,5 @@
-//! Frames of released binaries: those of c59d46f are still read and written, and 303aaef is refused with advice.
+//! Wire compatibility with released binaries: frames of c59d46f are still read and written, and a 303aaef peer is
+//! rejected with upgrade advice.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -33,7 +34,8 @@ fn every_message_of_c59d46f_is_decoded_and_encoded_to_the_same_bytes() {
     }
 }
 
-/// The core's test ties each line of `golden.txt` to a message, so this keeps the meaning of the released bytes too.
+/// A test in core ties each line of `golden.txt` to a message, so this also preserves the meaning of the released
+/// bytes.
 #[test]
 fn golden_frames_still_include_those_of_c59d46f() {
     let golden = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/wire/golden.txt")).unwrap();
@@ -59,14 +61,14 @@ fn call_from_303aaef_is_refused_with_the_advice_to_stop_all_nodes() {
     node.wait_for_log(&format!("the peer runs release {ADVICE}; stop all nodes"));
 }
 
-/// The node with the lowest id is never called, so it never receives an old frame.
+/// The node with the lowest ID initiates all of its connections, so it never receives an old frame.
 #[test]
 fn call_to_303aaef_fails_with_the_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
     let listeners = ["n2", "n3"].map(|name| TcpListener::bind(("127.0.0.1", fixture.port(name, "peer"))).unwrap());
     let mut node = fixture.start("n1");
     node.wait_for_log("\"serving\"");
-    // That release reads the start of the hello and hangs up. The connection is reset if bytes are left unread.
+    // That release reads the start of the hello and closes the connection, which is reset if bytes are left unread.
     for ((listener, bytes), peer) in listeners.iter().zip([5, 512]).zip(["n2", "n3"]) {
         assert!(listener.accept().unwrap().0.read(&mut vec![0; bytes]).unwrap() > 0);
         let advice = format!("if it runs release {ADVICE}, stop all nodes");

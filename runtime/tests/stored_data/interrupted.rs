@@ -8,11 +8,11 @@ use crate::client::poll;
 use crate::fixture::Fixture;
 use crate::node::Node;
 
-/// Logged when a migration has ended, whether it began in this process or not.
+/// Log messages that mark the end of a migration, whether or not it began in this process.
 const ENDED: [&str; 2] = ["migrated ", "finished the interrupted migration"];
 const WAITING_FOR_SPACE: &str = "cannot start without room";
 
-/// The old segments are cut to this size, which drops only unused space, to make each run faster.
+/// Size to which the old segments are truncated to speed up each run. Only unused space is dropped.
 const OLD_SEGMENT_BYTES: u64 = 3 << 20;
 
 fn unpack() -> Fixture {
@@ -32,12 +32,12 @@ fn start_with_fault(fixture: &Fixture, fault: &str, step: u32) -> Node {
     fixture.spawn("n1", command)
 }
 
-/// Starts the node with a fault at a step, and kills it afterwards. False if the start has fewer steps.
+/// Starts the node with a fault injected at `step`, then kills it. Returns `false` if startup has fewer steps.
 fn interrupt(fixture: &Fixture, fault: &str, step: u32) -> bool {
     let mut node = start_with_fault(fixture, fault, step);
     poll(|| {
         let (has_exited, log) = (node.has_exited(), node.log());
-        assert_eq!(node.exit_code(), None, "{fault} at step {step} must not end the node:\n{log}");
+        assert_eq!(node.exit_code(), None, "{fault} at step {step} must not make the node exit:\n{log}");
         if ENDED.iter().chain(&["\"serving\""]).any(|text| log.contains(text)) {
             return Ok(false);
         }
@@ -69,7 +69,7 @@ fn at_every_step(fault: &str, mut recover: impl FnMut(u32, &Fixture)) {
         println!("{fault} at step {step}");
         let fixture = unpack();
         let is_interrupted = interrupt(&fixture, fault, step);
-        // The log line of the end can be lost in a crash that follows at once.
+        // The completion log line can be lost if the crash follows immediately.
         let is_last = !is_interrupted || is_migrated(&fixture);
         *if is_committed(&fixture) { &mut after_commit } else { &mut before_commit } += 1;
         recover(step, &fixture);
@@ -89,7 +89,7 @@ fn crash_at_any_step_loses_nothing() {
 fn further_crashes_during_the_retry_lose_nothing() {
     at_every_step("kill", |first, fixture| {
         if is_committed(fixture) {
-            // The resumed installation crashes at its first step, then at its second, and so on until it gets through.
+            // Crash the resumed installation at its first step, then at its second, and so on until it completes.
             let mut step = 1;
             while is_committed(fixture) && interrupt(fixture, "kill", step) {
                 step += 1;

@@ -10,7 +10,7 @@ use crate::fixture::Fixture;
 const SERVE: &str = "serve --config conf/n1.toml";
 const USES_OLD: &str = "only the second holds this node's data, so it is used";
 
-/// The data is in the working directory, and the configuration file in the folder `conf`.
+/// Unpacks a fixture with the data in the working directory and the configuration file in `conf`.
 fn unpack() -> Fixture {
     let fixture = Fixture::unpack("303aaef", "single");
     fs::create_dir(fixture.path("conf")).unwrap();
@@ -18,7 +18,7 @@ fn unpack() -> Fixture {
     fixture
 }
 
-/// Starts the node in the new location, as c59d46f did.
+/// Returns the arguments that start the node with its data in the new location, as c59d46f did.
 fn command_of_c59d46f(arguments: &str) -> String {
     format!("{SERVE} --set node.data_dir=conf/n1.data {arguments}")
 }

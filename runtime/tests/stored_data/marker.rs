@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::fixture::Fixture;
 
-/// A rollback to c59d46f works only while these numbers stay.
+/// A rollback to c59d46f works only while these format numbers are unchanged.
 #[test]
 fn marker_names_the_formats_of_c59d46f() {
     let fixture = Fixture::unpack("c59d46f", "single");
@@ -17,7 +17,7 @@ fn unknown_marker_is_refused_before_any_write() {
     for (commit, marker) in [("c59d46f", "log 2, tree 4\n"), ("c59d46f", "log 2, tree 3\nmore\n"), ("303aaef", "")] {
         let fixture = Fixture::unpack(commit, "single");
         fs::write(fixture.path("n1.data/FORMAT"), marker).unwrap();
-        // A start would act on each of these.
+        // A normal start would modify or delete each of these.
         fs::create_dir(fixture.path("n1.data/aside-next")).unwrap();
         fs::write(fixture.path("n1.data/log/segment.new"), "").unwrap();
         fs::write(fixture.path("n1.data/tree/unknown"), "").unwrap();

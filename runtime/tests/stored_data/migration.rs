@@ -1,4 +1,5 @@
-//! What a migration refuses, and what it leaves behind. `releases` checks that it keeps every key.
+//! Tests of the directories that a migration rejects and the state that it leaves behind. `releases` checks that it
+//! keeps every key.
 
 use std::fs;
 
@@ -47,7 +48,7 @@ fn damaged_table_is_not_migrated() {
     for table in entries(&fixture.path("n1.data/tree/tables")) {
         corrupt(&table, 100);
     }
-    expect_refusal(&fixture, "", 74, "a checksum does not fit");
+    expect_refusal(&fixture, "", 74, "checksum mismatch");
 }
 
 /// Release 303aaef writes a log of format 1 when it is started on newer data.
@@ -68,7 +69,7 @@ fn migrated_data_is_never_rebuilt_from_the_new_log_alone() {
     node.wait_for_log("this node's copy of all keys is lost");
 }
 
-/// That release opens the tree first, and stops unless this row is absent or has 8 bytes.
+/// Release 303aaef opens the tree first, and exits unless this row is absent or 8 bytes long.
 #[test]
 fn migrated_tree_has_the_row_that_stops_303aaef() {
     let fixture = migrated();

@@ -31,7 +31,7 @@ impl Node {
         self.process.try_wait().unwrap().is_some()
     }
 
-    /// `None` while it runs, and if a signal killed it.
+    /// Returns the exit code, or `None` if the process is still running or was killed by a signal.
     pub(crate) fn exit_code(&mut self) -> Option<i32> {
         self.process.try_wait().unwrap()?.code()
     }
@@ -40,7 +40,7 @@ impl Node {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
-    /// Stops it in order, which flushes the tree.
+    /// Shuts the node down gracefully, which flushes the tree.
     pub(crate) fn terminate(&mut self) {
         self.signal(Signal::TERM);
         assert_eq!(self.process.wait().unwrap().code(), Some(143), "{}", self.log());
@@ -55,7 +55,7 @@ impl Node {
         self.while_running(|node| call(node.client_port.unwrap(), words).map_err(|error| error.to_string()))
     }
 
-    /// The keys in this node's own replicas. Unlike a read, `SCAN` neither asks nor repairs other replicas.
+    /// Returns the keys in this node's own replicas. Unlike a read, `SCAN` neither contacts nor repairs other replicas.
     pub(crate) fn own_keys(&mut self) -> BTreeSet<Vec<u8>> {
         let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
         loop {

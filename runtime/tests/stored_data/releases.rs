@@ -9,7 +9,7 @@ use crate::node::Node;
 const FOUR: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
 /// Verifies the keys through every node, writes a key with each prefix, restarts, and verifies both again. The first
-/// node stops in order and the others are killed.
+/// node shuts down gracefully and the others are killed.
 fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&str]) {
     let new_keys: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix}new").into_bytes()).collect();
     nodes.iter_mut().for_each(|node| fixture.verify(node));
@@ -33,7 +33,7 @@ fn verify_single(commit: &str, scenario: &str) {
     let fixture = Fixture::unpack(commit, scenario);
     let mut node = fixture.start("n1");
     let keys = fixture.expected.held_by("n1");
-    // A chain lists its latest writes only once it has applied them again after the start.
+    // After a start, a chain's latest writes are listed only once they have been reapplied.
     poll(|| {
         let (listed, count) = (node.own_keys(), node.call(&[b"DBSIZE"]));
         let is_complete = listed == keys && count.text() == keys.len().to_string();
@@ -68,7 +68,7 @@ fn cluster_of_303aaef_keeps_every_key() {
 fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
     let fixture = Fixture::unpack("c59d46f", "cluster");
     let mut nodes = Vec::from(["n1", "n2", "n4"].map(|name| fixture.start(name)));
-    // Quorum reads would hide what only one node has lost.
+    // Check each node's own keys, because quorum reads would hide a loss on a single node.
     for (node, name) in nodes.iter_mut().zip(["n1", "n2", "n4"]) {
         let held = fixture.expected.held_by(name);
         poll(|| if node.own_keys().is_superset(&held) { Ok(()) } else { Err(format!("{name} has lost keys")) });
@@ -82,7 +82,7 @@ fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
 
 #[test]
 fn example_configuration_of_each_release_is_accepted() {
-    // The example of 303aaef names no members, so that release needs `rf = 1` for it too.
+    // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
     for (commit, rf) in [("303aaef", 1), ("c59d46f", 3)] {
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(stored(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
@@ -95,7 +95,7 @@ fn example_configuration_of_each_release_is_accepted() {
 fn info_reports_disk_bytes_as_in_303aaef() {
     let fixture = Fixture::unpack("303aaef", "single");
     let mut node = fixture.start("n1");
-    // It is refreshed once a second.
+    // The value is refreshed once a second.
     poll(|| {
         let info = node.call(&[b"INFO", b"quorate"]);
         let bytes = info.text().lines().find_map(|line| line.strip_prefix("disk_bytes:")).expect("the field exists");

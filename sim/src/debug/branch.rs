@@ -1,42 +1,42 @@
-//! Other futures of one moment: the same past, and one thing changed.
+//! Branching: continues a run from the same past with one thing changed.
 //!
-//! "Would it still fail if this message had not arrived?" is asked of a [`Session`] that stands where the message is on
-//! its way or not sent yet: it is changed, and walked to its end.
+//! To learn whether a run would still fail without some message, take a [`Session`] in which that message is in flight
+//! or not yet sent, apply the change, and run it to the end.
 
 use super::session::Session;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{Act, CrashPoint, Directive, DiskFate, Fault, FaultRecord, MessageName};
 
-/// One thing that is made otherwise.
+/// A change to a running session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A message is lost, on its way or when it is sent.
+    /// Drops a message, either in flight or when it is sent.
     Drop(MessageName),
-    /// A message arrives so many microseconds later.
+    /// Delays a message by the given number of microseconds.
     Delay(MessageName, u64),
-    /// A node's process dies now, without what it had not synced, and stays down for so many microseconds.
+    /// Crashes a node now, losing its unsynced data. It stays down for the given number of microseconds.
     Crash(NodeId, u64),
-    /// A node stands still for so many microseconds.
+    /// Pauses a node for the given number of microseconds.
     Pause(NodeId, u64),
-    /// Nothing passes between a node and the others for so many microseconds.
+    /// Partitions a node from all others for the given number of microseconds.
     Cut(NodeId, u64),
-    /// Everything is healed now.
+    /// Heals all faults now.
     Heal,
 }
 
-/// What a change met.
+/// How a change took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Met {
-    /// It has been made.
+    /// The change was applied immediately.
     Now,
-    /// The message is on its way, and has been changed.
+    /// The message was in flight, and has been dropped or delayed.
     OnItsWay,
-    /// The message has not been sent yet; if it ever is, it fares as directed.
+    /// The message has not been sent yet. The change applies if it is ever sent.
     Ahead,
 }
 
 impl Session {
-    /// Makes one thing otherwise, from here on.
+    /// Applies `change` at the current point of the run.
     pub fn change(&mut self, change: &Change) -> Met {
         let now = self.now();
         match change {

@@ -1,4 +1,4 @@
-//! The scene at one moment: how each node fares, and who cannot reach whom.
+//! The debugger's view of the cluster: the status of each node and the links that are blocked.
 
 use super::session::Session;
 use crate::world::Event;
@@ -6,7 +6,7 @@ use quorate_core::Standing;
 use quorate_core::types::id::NodeId;
 
 impl Session {
-    /// How a node fares, in one word: `member` while it runs and counts.
+    /// Returns a node's status in one word. It is `member` while the node runs as a full member.
     pub fn condition(&self, node: NodeId) -> &'static str {
         let Some(host) = self.world.hosts.all.get((node.0 as usize).wrapping_sub(1)) else { return "absent" };
         match host.running().map(|running| running.node.standing()) {
@@ -22,7 +22,7 @@ impl Session {
         }
     }
 
-    /// From whom to whom nothing passes.
+    /// Returns the directed links on which no messages pass.
     pub fn cuts(&self) -> Vec<(NodeId, NodeId)> {
         let network = &self.world.hosts.network;
         let nodes = || 0..self.nodes();
@@ -31,7 +31,8 @@ impl Session {
         links.filter(is_cut).map(|(from, to)| (NodeId(from + 1), NodeId(to + 1))).collect()
     }
 
-    /// Whether the next event may change what [`Self::cuts`] says, which takes long to ask in a large cluster.
+    /// Returns whether the next event may change the result of [`Self::cuts`], which is expensive to compute for a
+    /// large cluster.
     pub fn is_fault_next(&self) -> bool {
         let next = self.world.cx.queue.peek();
         next.is_some_and(|(_, event)| {
@@ -48,8 +49,8 @@ mod tests {
 
     fn session(name: &str) -> Session {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../traces/corpus");
-        let trace = PlanTrace::load(&folder.join(format!("{name}.trace.jsonl"))).expect("a trace of the corpus");
-        Session::new(&trace.plan).expect("the plan fits")
+        let trace = PlanTrace::load(&folder.join(format!("{name}.trace.jsonl"))).expect("the trace is in the corpus");
+        Session::new(&trace.plan).expect("the plan is valid")
     }
 
     #[test]
@@ -64,7 +65,10 @@ mod tests {
                 }
             }
         }
-        assert!(lost > 0 && session.cuts().is_empty(), "everything is healed in the end");
+        assert!(
+            lost > 0 && session.cuts().is_empty(),
+            "messages are lost during the run, and all links are healed at its end"
+        );
         assert_eq!(answered as usize, session.report().history.len(), "each operation is answered once");
     }
 
@@ -79,7 +83,7 @@ mod tests {
                 seen.push(now);
             }
         }
-        let down = seen.iter().position(|all| *all == ["down"; 3]).expect("all at once");
+        let down = seen.iter().position(|all| *all == ["down"; 3]).expect("all nodes are down at once");
         assert!(seen[..down].contains(&["member"; 3]) && seen.last() == Some(&["member"; 3]), "{seen:?}");
         assert_eq!(session.condition(NodeId(4)), "absent");
     }

@@ -21,14 +21,14 @@ pub(super) enum Edit {
     Heal,
 }
 
-/// An edit, and how many events had happened when it was made.
+/// An edit, with the number of events processed when it was made.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct EditAt {
     pub(super) event: u64,
     pub(super) edit: Edit,
 }
 
-/// The plan that a run started with: `plan` without the faults and directives that `edits` appended to it.
+/// Returns the plan that a run started with: `plan` without the faults and directives that `edits` appended to it.
 pub(super) fn original_plan(plan: &Plan, edits: &[EditAt]) -> Plan {
     let mut plan = plan.clone();
     for EditAt { edit, .. } in edits {

@@ -1,4 +1,5 @@
-//! A run that is walked: step by step, in both directions, saved and loaded, stopped at an event, led into other futures.
+//! The simulation debugger: steps a run forward and backward, saves and loads it, stops at chosen events, and branches
+//! it.
 
 mod branch;
 mod cluster_view;

@@ -1,8 +1,9 @@
-//! One event of a run, as people read it and as conditions ask about it.
+//! Event descriptions, and the breakpoint conditions that match them.
 //!
-//! A debugger stops at a line; a run of a cluster has none. What it has is events, each with a place in the order, a
-//! time, and somebody whom it concerns. A [`Condition`] names some of that, and a walk stops after the first event that
-//! has all of it: `event=deliver & node=n2 & kind=Store`, `op=7`, `fault=crash`, `mark=read repair`.
+//! A cluster run has no source lines to stop at, so breakpoints are set on events. Each event has a sequence number, a
+//! time and usually a node. A [`Condition`] constrains some of these attributes, and the debugger stops after the first
+//! event that satisfies all its terms. Examples: `event=deliver & node=n2 & kind=Store`, `op=7`, `fault=crash`,
+//! `mark=read repair`.
 
 use crate::action::{brief, request_of};
 use crate::world::network::KINDS;
@@ -13,28 +14,28 @@ use quorate_traces::{FaultKind, MessageName};
 use std::fmt;
 use std::str::FromStr;
 
-/// An event that is due.
+/// A description of one event of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// Its place in the order of events, from 1.
+    /// The event's sequence number, starting at 1.
     pub step: u64,
-    /// When it happens, in microseconds.
+    /// The simulated time of the event, in microseconds.
     pub at: u64,
-    /// What kind of event.
+    /// The kind of event.
     pub event: &'static str,
-    /// Which node it concerns.
+    /// The node involved, if any.
     pub node: Option<NodeId>,
-    /// It happens at the client of [`Self::op`]; the node is whom that one asks.
+    /// Whether the event happens at the client of [`Self::op`]. If so, `node` is the node that the client talks to.
     pub is_at_client: bool,
-    /// The message that arrives.
+    /// The message being delivered, if any.
     pub message: Option<MessageName>,
-    /// The client operation that it belongs to, by its number in the plan.
+    /// The plan's number for the client operation involved, if any.
     pub op: Option<u32>,
-    /// The kind of fault that begins, ends or changes.
+    /// The kind of fault that begins, ends or changes, if any.
     pub fault: Option<FaultKind>,
-    /// Which request of which coordinator the message serves, if it says so.
+    /// The coordinator request that the message belongs to, if it names one.
     pub request: Option<String>,
-    /// All of it, in words.
+    /// A human-readable description.
     pub words: String,
 }
 
@@ -44,7 +45,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// Words for each kind of event, as conditions write them.
+/// The event kinds, as written in conditions.
 const EVENTS: [&str; 20] = [
     "deliver", "wake", "sync", "idle", "prepared", "flushed", "restart", "resume", "begin", "finish", "flap", "backup",
     "op", "ask", "answer", "serve", "tell", "look", "heal", "probe",
@@ -70,8 +71,8 @@ impl Moment {
         let mut is = |event, node, words: String| (moment.event, moment.node, moment.words) = (event, node, words);
         match event {
             Event::Deliver { name, bytes, flipped, repeated, .. } => {
-                let damaged = if *flipped { ", damaged" } else { "" };
-                let again = if *repeated { ", again" } else { "" };
+                let damaged = if *flipped { ", corrupted" } else { "" };
+                let again = if *repeated { ", duplicate" } else { "" };
                 let said = wire::decode_whole(world.hosts.founding.cluster(), bytes.clone()).ok();
                 let words = said.as_ref().map(|message| brief(&message.body)).unwrap_or_default();
                 let words = format!("{} arrives{damaged}{again}  {words}", name.public());
@@ -79,22 +80,22 @@ impl Moment {
                 moment.message = Some(name.public());
                 moment.request = said.and_then(|message| request_of(&message.body));
             }
-            Event::Wake { node, .. } => is("wake", node_of(*node), format!("n{} wakes", node + 1)),
+            Event::Wake { node, .. } => is("wake", node_of(*node), format!("n{} wakes for a timer", node + 1)),
             Event::Sync { node, .. } => is("sync", node_of(*node), format!("n{} syncs its log", node + 1)),
             Event::Idle { node, .. } => is("idle", node_of(*node), format!("n{}'s log has been idle", node + 1)),
             Event::Prepared { node, .. } => {
-                is("prepared", node_of(*node), format!("n{} has made a log segment", node + 1));
+                is("prepared", node_of(*node), format!("n{} has prepared a log segment", node + 1));
             }
             Event::Flushed { node, .. } => is("flushed", node_of(*node), format!("n{} has flushed its tree", node + 1)),
             Event::Restart { node, .. } => is("restart", node_of(*node), format!("n{} starts", node + 1)),
-            Event::Resume { node } => is("resume", node_of(*node), format!("n{} goes on", node + 1)),
+            Event::Resume { node } => is("resume", node_of(*node), format!("n{} resumes", node + 1)),
             Event::Begin { fault } | Event::Finish { fault } | Event::Flap { fault, .. } | Event::BackUp { fault } => {
                 let (word, what) = match event {
                     Event::Begin { .. } => ("begin", "begins"),
                     Event::Finish { .. } => ("finish", "ends"),
-                    Event::Flap { cut: true, .. } => ("flap", "closes"),
-                    Event::Flap { .. } => ("flap", "opens"),
-                    _ => ("backup", "takes its copy of the disk"),
+                    Event::Flap { cut: true, .. } => ("flap", "disconnects"),
+                    Event::Flap { .. } => ("flap", "reconnects"),
+                    _ => ("backup", "backs up the disk"),
                 };
                 let record = &world.cx.plan.faults[*fault as usize];
                 is(word, record.fault.nodes().first().copied(), format!("{what}: {}", record.fault));
@@ -102,7 +103,7 @@ impl Moment {
             }
             Event::Op { op } | Event::Again { op } => {
                 let (asked, key) = world.clients.op(op.index);
-                let again = if matches!(event, Event::Again { .. }) { " is asked again" } else { " is due" };
+                let again = if matches!(event, Event::Again { .. }) { " is retried" } else { " is invoked" };
                 let key = &world.cx.keys[key as usize].name;
                 let what = asked.what.name();
                 let words = format!("op {} c{} {what} {key}{again}", asked.op, asked.client);
@@ -116,26 +117,26 @@ impl Moment {
             Event::Answer { call, .. } | Event::GaveUp { call } | Event::Gone { call } => {
                 let (op, node) = (call.op, call.node + 1);
                 let words = match event {
-                    Event::Answer { .. } => format!("the client of op {op} hears its answer"),
-                    Event::GaveUp { .. } => format!("the client of op {op} stops waiting"),
-                    _ => format!("n{node} learns that the client of op {op} has gone"),
+                    Event::Answer { .. } => format!("the client of op {op} receives its response"),
+                    Event::GaveUp { .. } => format!("the client of op {op} times out"),
+                    _ => format!("n{node} learns that the client of op {op} has disconnected"),
                 };
                 is("answer", node_of(call.node), words);
                 (moment.op, moment.is_at_client) = (Some(op), !matches!(event, Event::Gone { .. }));
             }
-            Event::Serve => is("serve", None, "the configuration service looks whether it can go on".to_owned()),
+            Event::Serve => is("serve", None, "the configuration service checks whether it can proceed".to_owned()),
             Event::Tell { node } => {
-                is("tell", node_of(*node), format!("the configuration service tells n{} of a change", node + 1));
+                is("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
             }
-            Event::LookAround { .. } => is("look", None, "every transport looks whom it hears".to_owned()),
-            Event::Heal => is("heal", None, "everything is healed".to_owned()),
-            Event::Probe => is("probe", None, "is everything done?".to_owned()),
+            Event::LookAround { .. } => is("look", None, "each transport checks which peers are reachable".to_owned()),
+            Event::Heal => is("heal", None, "all faults are healed".to_owned()),
+            Event::Probe => is("probe", None, "the simulator checks whether the run is complete".to_owned()),
         }
         moment
     }
 }
 
-/// What a walk stops at: an event that has all of these.
+/// A breakpoint. It matches an event that satisfies all of its terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     event: Option<&'static str>,
@@ -148,7 +149,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Whether an event has what is asked of it; of [`Self::mark`] it knows nothing.
+    /// Returns whether `event` satisfies every term except [`Self::mark`], which the caller must check.
     pub fn fits(&self, moment: &Moment) -> bool {
         let kind = moment.message.as_ref().map(|message| message.kind.as_str());
         self.event.is_none_or(|event| event == moment.event)
@@ -159,7 +160,7 @@ impl Condition {
             && (self.fault.is_none() || self.fault == moment.fault)
     }
 
-    /// The reach mark that the event must have set, by a part of its words.
+    /// Returns the text that the name of a coverage point reached by the event must contain.
     pub fn mark(&self) -> Option<&str> {
         self.mark.as_deref()
     }
@@ -170,25 +171,35 @@ impl FromStr for Condition {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut condition = Self::default();
         for term in text.split('&').map(str::trim) {
-            let (name, value) =
-                term.split_once('=').ok_or_else(|| format!("'{term}': write event=deliver, node=n2, ..."))?;
+            let (name, value) = term
+                .split_once('=')
+                .ok_or_else(|| format!("invalid term '{term}': expected name=value, e.g. event=deliver or node=n2"))?;
             match name {
                 "event" => condition.event = Some(known(value, &EVENTS, "event")?),
-                "kind" => condition.kind = Some(known(value, &KINDS, "kind of message")?),
+                "kind" => condition.kind = Some(known(value, &KINDS, "message kind")?),
                 "node" => {
                     let number = value.strip_prefix('n').and_then(|digits| digits.parse().ok());
-                    condition.node = Some(NodeId(number.ok_or_else(|| format!("'{value}' is no node; write n1"))?));
+                    condition.node =
+                        Some(NodeId(number.ok_or_else(|| format!("invalid node '{value}': expected e.g. n1"))?));
                 }
                 "message" => condition.message = Some(value.parse::<MessageName>()?),
                 "op" => {
-                    condition.op = Some(value.parse().map_err(|_| format!("'{value}' is no operation; write op=7"))?)
+                    condition.op = Some(
+                        value
+                            .parse()
+                            .map_err(|_| format!("invalid operation '{value}': expected a number, e.g. op=7"))?,
+                    )
                 }
                 "fault" => {
-                    let kind = FaultKind::from_name(value).ok_or_else(|| format!("'{value}' is no kind of fault"))?;
+                    let kind = FaultKind::from_name(value).ok_or_else(|| format!("unknown fault kind '{value}'"))?;
                     condition.fault = Some(kind);
                 }
                 "mark" => condition.mark = Some(value.to_owned()),
-                _ => return Err(format!("'{name}' is none of event, node, message, kind, op, fault, mark")),
+                _ => {
+                    return Err(format!(
+                        "unknown term '{name}': expected one of event, node, message, kind, op, fault, mark"
+                    ));
+                }
             }
         }
         Ok(condition)
@@ -197,7 +208,7 @@ impl FromStr for Condition {
 
 fn known(value: &str, words: &[&'static str], what: &str) -> Result<&'static str, String> {
     let word = words.iter().find(|word| **word == value);
-    word.copied().ok_or_else(|| format!("'{value}' is no {what}; there are {}", words.join(", ")))
+    word.copied().ok_or_else(|| format!("unknown {what} '{value}': expected one of {}", words.join(", ")))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! A run that can be walked through: step by step, saved and gone on with elsewhere, or led into another future.
+//! Debugger sessions: a run that can be stepped, saved, resumed elsewhere, or branched.
 //!
-//! Between two events a world is a value. [`Session::save`] writes it down, and [`Session::load`] goes on in another
-//! process exactly as the first would have: run(0..T) equals run(0..S), save, load, run(S..T), by digest. Stepping
-//! backwards is loading an earlier one and walking forward.
+//! Between two events the world is plain data. [`Session::save`] serializes it, and [`Session::load`] continues in
+//! another process exactly as the first would have: run(0..T) has the same digest as run(0..S), save, load, run(S..T).
+//! Stepping backward means restoring an earlier state and running forward.
 //!
-//! A branch is a session that is told something new: chance drawn from another seed, or one thing changed.
+//! A branch is a session that has been edited, either with a new random seed or with one specific change.
 
 use super::edit::{Edit, EditAt};
 use super::moment::Moment;
@@ -21,12 +21,12 @@ use quorate_traces::words::span;
 use quorate_traces::{Directive, FaultRecord, MessageName, Plan};
 use std::sync::Arc;
 
-/// How far something written has come.
+/// How far a write has propagated to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// It is held, or something newer.
+    /// The replica holds the write or a newer one.
     Held,
-    /// A message that brings it is under way.
+    /// A message that carries the write is in flight to the replica.
     OnItsWay,
     Nowhere,
 }
@@ -35,38 +35,39 @@ pub(crate) enum Reach {
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(super) world: Box<World>,
-    /// How this run departs from its plan, in order. A snapshot needs it to repeat the run in another build.
+    /// The edits by which this run departs from its plan, in order. A snapshot needs them to repeat the run in another
+    /// build.
     pub(super) edits: Vec<EditAt>,
 }
 
 impl Session {
-    /// The beginning of a plan's run.
+    /// Starts a run of `plan`.
     ///
     /// # Errors
-    /// The plan contradicts itself; in words.
+    /// Returns a message if the plan is inconsistent.
     pub fn new(plan: &Plan) -> Result<Self, String> {
         let world = caught(plan.shape.seed, || World::new(plan)).map_err(|violation| violation.words)??;
         Ok(Self { world: Box::new(world), edits: Vec::new() })
     }
 
-    /// Keeps no digest from here on: only to measure what it costs.
+    /// Stops updating the digest. Used only to measure what the digest costs.
     pub fn unfold(&mut self) {
         self.world.unfolded = true;
     }
 
-    /// How many messages have arrived.
+    /// Returns the number of messages delivered so far.
     pub fn deliveries(&self) -> u64 {
         self.world.hosts.deliveries
     }
 
-    /// The next event happens. False if the run is over. A panic is a broken promise, and ends it.
+    /// Processes the next event. Returns `false` if the run has ended. A panic counts as a violation and ends the run.
     pub fn step(&mut self) -> bool {
         let before = self.world.events;
         self.walk_to(before + 1);
         self.world.events > before
     }
 
-    /// Walks on until so many events have happened in all, or the run is over.
+    /// Runs until `events` events have been processed in total, or the run ends.
     pub fn walk_to(&mut self, events: u64) {
         let world = &mut *self.world;
         if let Err(violation) = caught(world.cx.plan.shape.seed, || world.run(events)) {
@@ -74,85 +75,85 @@ impl Session {
         }
     }
 
-    /// How many events have happened.
+    /// Returns the number of events processed so far.
     pub fn events(&self) -> u64 {
         self.world.events
     }
 
-    /// The virtual time, in microseconds.
+    /// Returns the simulated time, in microseconds.
     pub fn now(&self) -> u64 {
         self.world.cx.now
     }
 
-    /// The fold over everything that has happened.
+    /// Returns the digest of the run so far.
     pub fn digest(&self) -> u64 {
         self.world.digest.value()
     }
 
-    /// What happens next; `None` if nothing does.
+    /// Describes the next event, or returns `None` if the run has ended.
     pub fn next_moment(&self) -> Option<Moment> {
         let over = self.world.is_over();
         let (at, event) = self.world.cx.queue.peek().filter(|_| !over)?;
         Some(Moment::of(&self.world, at, event))
     }
 
-    /// From now on what follows from events is noted, or no longer; returns what was.
+    /// Starts or stops recording the actions that events cause. Returns the actions recorded so far.
     pub(super) fn read_along(&mut self, reads: bool) -> Vec<Deed> {
         std::mem::replace(&mut self.world.cx.deeds, reads.then(Vec::new)).unwrap_or_default()
     }
 
-    /// When the next event happens.
+    /// Returns the time of the next event.
     pub fn next_at(&self) -> Option<u64> {
         let over = self.world.is_over();
         self.world.cx.queue.peek().filter(|_| !over).map(|(at, _)| at)
     }
 
-    /// The promises that are broken so far.
+    /// Returns the violations found so far.
     pub fn violations(&self) -> &[Violation] {
         &self.world.cx.violations
     }
 
-    /// How often marks whose words contain these have been reached.
+    /// Returns the total hits of the coverage points whose names contain `pattern`.
     pub(crate) fn marks_like(&self, words: &str) -> u64 {
         self.world.cx.audit.marks().iter().filter(|(mark, _)| mark.contains(words)).map(|(_, count)| count).sum()
     }
 
-    /// The plan, with what was added on the way.
+    /// Returns the plan, including the faults and directives added during the session.
     pub fn plan(&self) -> &Plan {
         &self.world.cx.plan
     }
 
-    /// One node's whole state, in words; `None` while it is down.
+    /// Returns a node's complete state as pretty-printed text, or `None` while it is down.
     pub fn node(&self, node: NodeId) -> Option<String> {
         let host = self.world.hosts.all.get(node.0.checked_sub(1)? as usize)?;
         host.running().map(|running| format!("{:#?}", running.node))
     }
 
-    /// What each node has on its disk of a key, a line each, and what is on its way that names it; `None` where no
-    /// operation of the plan has this key.
+    /// Describes a key: one line for each node's stored record, and one for each in-flight message that mentions it.
+    /// Returns `None` if no operation of the plan uses the key.
     pub fn key(&self, name: &str) -> Option<Vec<String>> {
         let World { cx, hosts, .. } = &*self.world;
         let row = self.facts(name)?.row();
         let mut lines = Vec::new();
         for (at, host) in hosts.all.iter().enumerate() {
-            let state = if host.running().is_some() { "" } else { ", and is down" };
+            let state = if host.running().is_some() { "" } else { " (node is down)" };
             let held = match host.tree().get(&row) {
                 Ok(Some(value)) => brief(&value.record()),
                 Ok(None) => "nothing".to_owned(),
-                Err(_) => "what cannot be read".to_owned(),
+                Err(_) => "an unreadable record".to_owned(),
             };
             lines.push(format!("n{} holds {held}{state}", at + 1));
         }
         for (at, event) in cx.queue.clone().extract(|event| matches!(event, Event::Deliver { .. })) {
             let moment = Moment::of(&self.world, at, &event);
             if names(&moment.words, name) {
-                lines.push(format!("on its way, until {}: {}", span(at as i64), moment.words));
+                lines.push(format!("in flight until {}: {}", span(at as i64), moment.words));
             }
         }
         Some(lines)
     }
 
-    /// How far a version of a key has come, home by home in their order.
+    /// Returns how far a version of a key has propagated to each replica, in preference order.
     pub(crate) fn spread(&self, name: &str, version: Version) -> Vec<(NodeId, Reach)> {
         let World { cx, hosts, .. } = &*self.world;
         let Some(key) = self.facts(name) else { return Vec::new() };
@@ -178,18 +179,18 @@ impl Session {
         (0..keys.len()).map(|key| &keys[key]).find(|key| key.name == name)
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> u32 {
         self.world.hosts.len() as u32
     }
 
-    /// What the run has come to, judged as if it ended here.
+    /// Returns the report of the run, checked as if it ended here.
     pub fn report(self) -> Report {
         let plan = self.world.cx.plan.clone();
         finish(&plan, *self.world)
     }
 
-    /// Another future: from here on chance is drawn from another seed.
+    /// Branches the run: from here on, random choices come from another seed.
     pub fn reseed(&mut self, seed: u64) {
         self.log(Edit::Reseed(seed));
         let world = &mut *self.world;
@@ -198,7 +199,7 @@ impl Session {
         world.hosts.reseed(seed);
     }
 
-    /// Another future: one more fault, not before now.
+    /// Branches the run by adding a fault. A fault in the past starts now.
     pub fn add_fault(&mut self, record: FaultRecord) {
         self.log(Edit::AddFault(record.clone()));
         let World { cx, faults, .. } = &mut *self.world;
@@ -208,7 +209,7 @@ impl Session {
         faults.schedule(cx, cx.plan.faults.len() - 1);
     }
 
-    /// Another future: one message that has not been sent yet fares otherwise.
+    /// Branches the run by adding a directive for a message that has not been sent yet.
     pub fn add_directive(&mut self, directive: Directive) {
         self.log(Edit::AddDirective(directive.clone()));
         self.world.cx.see(Seen::Unplanned);
@@ -216,12 +217,13 @@ impl Session {
         Arc::make_mut(&mut self.world.cx.plan).directives.push(directive);
     }
 
-    /// Whether a message has been sent by now, lost or not.
+    /// Returns whether a message has been sent, even if it was lost.
     pub fn has_sent(&self, message: &MessageName) -> bool {
         self.world.hosts.network.has_sent(message)
     }
 
-    /// Another future: a message that is on its way, with all its copies, is lost or arrives later. False if it is not.
+    /// Branches the run by delaying an in-flight message and all its duplicates, or dropping them if `delay` is `None`.
+    /// Returns `false` if the message is not in flight.
     pub(crate) fn take_flying(&mut self, message: &MessageName, later: Option<u64>) -> bool {
         self.log(Edit::Intercept { message: message.clone(), delay_micros: later });
         let World { cx, hosts, .. } = &mut *self.world;
@@ -232,13 +234,13 @@ impl Session {
             match (later, event) {
                 (Some(by), _) => cx.at(at.saturating_add(by), message.to.0 as usize - 1, event.clone()),
                 (None, Event::Deliver { background, .. }) => *hosts.flying.of(*background) -= 1,
-                (None, _) => unreachable!("only what is on its way was taken"),
+                (None, _) => unreachable!("only deliveries were extracted"),
             }
         }
         !taken.is_empty()
     }
 
-    /// Another future: everything is healed now.
+    /// Branches the run by healing all faults now.
     pub fn heal(&mut self) {
         self.log(Edit::Heal);
         let World { cx, faults, hosts, phase, .. } = &mut *self.world;

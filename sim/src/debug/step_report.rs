@@ -1,4 +1,4 @@
-//! A run told event by event: what each was, and what followed from it.
+//! Step reports: each event of a run, with the actions that it caused.
 
 use super::moment::Moment;
 use super::session::Session;
@@ -6,28 +6,28 @@ use crate::action::{Deed, names};
 use quorate_core::types::id::NodeId;
 use quorate_traces::MessageName;
 
-/// An event, and what followed from it.
+/// An event and the actions that it caused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     /// The event.
     pub moment: Moment,
-    /// What followed, in order.
+    /// The actions, in order.
     pub deeds: Vec<Deed>,
 }
 
 impl Told {
-    /// The simulator's own looks around, and logs at rest, where nothing follows.
+    /// Returns whether this is a periodic check of the simulator, or an idle-log event, that caused no action.
     pub fn is_idle(&self) -> bool {
         self.deeds.is_empty() && ["look", "probe", "serve", "idle"].contains(&self.moment.event)
     }
 
-    /// Whether it is about a key: its name stands in the words.
+    /// Returns whether the description of the event or of any action mentions `key`.
     pub fn names_key(&self, key: &str) -> bool {
         let words = self.deeds.iter().map(|deed| &deed.words).chain([&self.moment.words]);
         words.into_iter().any(|words| names(words, key))
     }
 
-    /// Whether a node takes part: it is concerned, does something, or is spoken to.
+    /// Returns whether `node` is involved: it handles the event, acts, or sends or receives one of the messages.
     pub fn concerns(&self, node: NodeId) -> bool {
         let of =
             |message: &Option<MessageName>| message.as_ref().is_some_and(|name| name.from == node || name.to == node);
@@ -37,7 +37,7 @@ impl Told {
 }
 
 impl Session {
-    /// The next event happens, and is told; `None` if the run is over.
+    /// Processes the next event and reports it. Returns `None` if the run has ended.
     pub fn tell_next(&mut self) -> Option<Told> {
         let moment = self.next_moment()?;
         self.read_along(true);

@@ -1,71 +1,72 @@
-//! A run walked through in both directions.
+//! Time-travel debugger: steps a run forward and backward.
 //!
-//! Time in a run only moves forward, but a world is a value: a walk keeps a ring of earlier worlds, and a step backwards
-//! is the nearest one before, walked forward again. The ring has a bound; when it is full every second one is dropped and
-//! the distance between two doubles, so going back costs at most that distance, however long the run is.
+//! A run only moves forward, but its state can be cloned. The debugger keeps checkpoints of earlier states, and steps
+//! backward by restoring the nearest one and running forward again. When the number of checkpoints reaches its limit,
+//! every second one is dropped and their interval doubles. Going back therefore costs at most one interval, and memory
+//! stays bounded however long the run is.
 
 use super::moment::{Condition, Moment};
 use super::session::Session;
 
-/// Worlds that are kept at most.
+/// The maximum number of checkpoints.
 const KEPT_MAX: usize = 48;
-/// Events between two of them, at first.
+/// The initial number of events between checkpoints.
 const EVERY: u64 = 64;
 
-/// Where a walk came to rest.
+/// The reason why the debugger stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It came as far as it was asked to.
+    /// The requested position was reached.
     There,
-    /// After this event, which fits the condition.
+    /// This event, which has just been processed, matched a condition.
     Condition(Moment),
-    /// The run is over: everything is done, or a promise is broken.
+    /// The run has ended, because it finished or violated a property.
     Over,
 }
 
-/// A session that can go back.
+/// A session that can step backward.
 #[derive(Clone, Debug)]
 pub struct Journey {
     now: Session,
-    /// Earlier worlds, in order; the first is where the walk began.
+    /// Checkpoints of earlier states, in order. The first is the starting point.
     kept: Vec<Session>,
     every: u64,
 }
 
 impl Journey {
-    /// A walk that begins here and cannot go back beyond.
+    /// Starts debugging at `start`, which is the earliest reachable point.
     pub fn new(start: Session) -> Self {
         Self { kept: vec![start.clone()], now: start, every: EVERY }
     }
 
-    /// Where it is.
+    /// Returns the session at the current position.
     pub fn session(&self) -> &Session {
         &self.now
     }
 
-    /// The session where it is, to be gone on with.
+    /// Returns the session at the current position, discarding the checkpoints.
     pub fn into_session(self) -> Session {
         self.now
     }
 
-    /// The first event that can be gone back to.
+    /// Returns the earliest event count that can be reached by going back.
     pub fn first(&self) -> u64 {
         self.kept[0].events()
     }
 
-    /// The next event happens; what it was, or `None` if the run is over.
+    /// Processes the next event and returns it, or `None` if the run has ended.
     pub fn step(&mut self) -> Option<Moment> {
         self.keep();
         let moment = self.now.next_moment();
         if self.now.step() { moment } else { None }
     }
 
-    /// Goes to where so many events have happened, forward or back.
+    /// Moves forward or backward to the point after `step` events.
     pub fn go_to(&mut self, step: u64) -> Halt {
         if step < self.now.events() {
             let at = self.kept.iter().rposition(|kept| kept.events() <= step).unwrap_or(0);
             self.now = self.kept[at].clone();
-            // What lies ahead is made again on the way.
+            // Later checkpoints are recreated when the run moves forward again.
             self.kept.truncate(at + 1);
         }
         while self.now.events() < step {
@@ -79,7 +80,7 @@ impl Journey {
         Halt::There
     }
 
-    /// Goes forward to the last event at or before a time.
+    /// Runs forward through the last event at or before time `micros`.
     pub fn go_to_time(&mut self, micros: u64) -> Halt {
         while self.now.next_at().is_some_and(|at| at <= micros) {
             self.keep();
@@ -90,7 +91,7 @@ impl Journey {
         if self.now.next_at().is_none() { Halt::Over } else { Halt::There }
     }
 
-    /// Goes forward until an event fits one of the conditions, or so many events have happened.
+    /// Runs forward until an event matches one of `conditions`, or `step` events have been processed in total.
     pub fn go_until(&mut self, conditions: &[Condition], step: u64) -> Halt {
         if conditions.is_empty() {
             return self.go_to(step.max(self.now.events()));
@@ -108,7 +109,7 @@ impl Journey {
         Halt::There
     }
 
-    /// How often the marks that a condition names have been reached.
+    /// Returns how often the coverage points that `condition` names have been reached.
     fn marks(&self, condition: &Condition) -> u64 {
         condition.mark().map_or(0, |mark| self.now.marks_like(mark))
     }

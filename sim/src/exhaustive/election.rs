@@ -1,14 +1,16 @@
-//! The configuration log: every order in which voters lose their patience, hear one another, write, stop and start.
+//! Model of the Raft configuration log: explores every order in which voters time out, receive messages, write, crash
+//! and restart.
 //!
-//! What was said once may arrive at any time, again and again, or never: so every delay, every loss and every copy is among
-//! the schedules. A storage operation may end at any time, in its order. One step is one of these, or a stop, or a start.
+//! A message, once sent, may be delivered at any time, any number of times, or never, so the schedules include every
+//! delay, loss and duplication. Storage operations may complete at any time, in order. A step is a timeout, a delivery,
+//! a completed storage operation, a crash or a restart.
 //!
-//! What is left out: time, and what is drawn to spread it ([`super::voter`]). That a node which starts again shows its peers
-//! who it is takes no step. Voters differ by their names alone, so the first of them acts first, and the second before the
-//! third.
+//! Time and timer jitter are not modelled (see `Voter`). The identity handshake after a restart takes no step. Voters
+//! differ only in their IDs, so symmetry is broken by requiring that the first voter act first, and the second before
+//! the third.
 //!
-//! The voters are the core's own nodes. What one does next depends on it alone, so it is reckoned once for each look that it
-//! can have, and a state of the cluster is a few numbers.
+//! The voters are real core nodes. A voter's next action depends only on its own state, so each transition is computed
+//! once per voter fingerprint, and a cluster state is just a few numbers.
 
 use super::fingerprint::look;
 use super::voter::{Happening, Said, Voter};
@@ -22,56 +24,56 @@ use quorate_core::types::keyspace::{Keyspace, Mode};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-/// What is explored.
+/// The bounds of the model.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope {
-    /// How many nodes there are, each with a vote.
+    /// The number of nodes, all of them voters.
     pub voters: u32,
-    /// Nobody stands for election in a later term.
+    /// The highest term in which a node may become a candidate.
     pub terms: u64,
-    /// How often a node may stop.
+    /// The maximum number of crashes.
     pub crashes: u8,
-    /// Whether candidates really ask first if they would be chosen; otherwise each is told so at once. What is decided must not
-    /// depend on that.
+    /// Whether candidates run a real pre-vote. If `false`, every pre-vote is granted immediately. Safety must not
+    /// depend on this.
     pub trials: bool,
-    /// Whether it begins with a leader that the second voter has chosen, and of which nobody has heard yet.
+    /// Whether the initial state has a leader, elected by the second voter, that no other node knows about yet.
     pub is_led: bool,
 }
 
-/// Follows every schedule of a scope, breadth first.
+/// Explores every schedule within `scope`, breadth first.
 pub fn explore(scope: Scope, limits: Limits) -> Explored {
     follow(&mut Elections::new(scope), limits)
 }
 
 #[derive(Clone)]
 struct State {
-    /// How each voter looks, by its number in [`Elections::voters`].
+    /// The state of each voter, as an index into [`Elections::voters`].
     voters: Vec<u32>,
-    /// All that was ever said, by its number in [`Elections::said`], in order.
+    /// Every output emitted so far, as sorted indexes into [`Elections::emitted`].
     said: Rc<Vec<u32>>,
-    /// How all of that looks together.
+    /// The combined fingerprint of those outputs.
     said_looks: u64,
     crashes: u8,
 }
 
 struct Elections {
     scope: Scope,
-    /// Who speaks, as founded.
+    /// The sender identity of each node after bootstrap.
     founders: Vec<(NodeId, Sender)>,
     founded: State,
     voters: Numbered<Voter>,
     said: Numbered<Said>,
-    /// What was said that cannot both be true.
+    /// Pairs of outputs that must not both occur in one schedule, with a description.
     contradictions: Vec<(u32, u32, String)>,
-    /// What was said to be decided.
+    /// The outputs that report a committed entry, with that entry.
     decided: Vec<(u32, EntryId)>,
     outcomes: BTreeMap<(u32, Happening), Outcome>,
 }
 
-/// What becomes of a voter, and what it says then.
+/// A voter's next state and the outputs it emits on the way, as indexes.
 type Outcome = Rc<(u32, Vec<u32>)>;
 
-/// Things that are kept once for each look.
+/// An interner that stores one value per fingerprint.
 struct Numbered<T> {
     all: Vec<T>,
     by_look: BTreeMap<u64, u32>,
@@ -82,7 +84,7 @@ impl<T> Numbered<T> {
         Self { all: Vec::new(), by_look: BTreeMap::new() }
     }
 
-    /// The number of what looks like this; `true` if that is new.
+    /// Returns the index of the value with this fingerprint, and `true` if it was newly inserted.
     fn number(&mut self, look: u64, thing: T) -> (u32, bool) {
         if let Some(&number) = self.by_look.get(&look) {
             return (number, false);
@@ -99,7 +101,8 @@ impl Elections {
         let ids = || (1..=scope.voters).map(NodeId);
         let members = ids().map(|id| Member::new(id, "z", "r")).collect();
         let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [1, 1, 1]);
-        let founding = Founding::checked(ClusterId(1), members, 16, 1, vec![keyspace]).expect("a small cluster");
+        let founding = Founding::checked(ClusterId(1), members, 16, 1, vec![keyspace])
+            .expect("the bootstrap configuration is valid");
         let mut all: Vec<Voter> = ids().map(|id| Voter::found(id, founding.clone())).collect();
         let mut said: VecDeque<Said> = all.iter_mut().flat_map(Voter::wait).collect();
         while let Some(Said::Word { from, to, message }) = said.pop_front() {
@@ -135,13 +138,15 @@ impl Elections {
         outcome
     }
 
-    /// A voter after something has happened to it, and what it says.
+    /// Applies an event to a copy of `voter`. Returns the new voter and its outputs.
     fn met(&self, voter: &Voter, happening: Happening) -> (Voter, Vec<Said>) {
         let mut after = voter.clone();
         let mut said = match happening {
             Happening::Hears(word) => match &self.said.all[word as usize] {
                 Said::Word { from, message, .. } => after.hear(*from, message.clone()),
-                Said::Leads { .. } | Said::Decided { .. } => unreachable!("that is for the judge"),
+                Said::Leads { .. } | Said::Decided { .. } => {
+                    unreachable!("only messages are delivered; other outputs are for the checker")
+                }
             },
             Happening::Writes => after.write(),
             Happening::Waits => after.wait(),
@@ -157,11 +162,11 @@ impl Elections {
         (after, said)
     }
 
-    /// Whatever is said for the first time is held against all that was said before, in any schedule.
+    /// Interns an output. A new one is checked for conflicts with every earlier output of any schedule.
     fn note(&mut self, said: Said) -> u32 {
         let (number, is_new) = self.said.number(said.look(), said);
         if is_new {
-            let (said, before) = self.said.all.split_last().expect("it was said just now");
+            let (said, before) = self.said.all.split_last().expect("the output was just inserted");
             let contradict = |other| contradiction(said, other).or_else(|| contradiction(other, said));
             let broken = (0..).zip(before).filter_map(|(at, other)| Some((at, number, contradict(other)?)));
             self.contradictions.extend(broken);
@@ -172,20 +177,20 @@ impl Elections {
         number
     }
 
-    /// A voter hears what was said to it last.
+    /// Returns the event that delivers the newest message addressed to voter `at`.
     fn newest(&self, state: &State, at: usize) -> Happening {
         let is_to =
             |said: &&u32| matches!(&self.said.all[**said as usize], Said::Word { to, .. } if to.0 as usize == at + 1);
-        Happening::Hears(*state.said.iter().rfind(is_to).expect("somebody has spoken to it"))
+        Happening::Hears(*state.said.iter().rfind(is_to).expect("a message has been sent to this voter"))
     }
 
-    /// What was decided lies on the disks of a majority, for ever.
+    /// Checks that every committed entry is still on the disks of a majority. Describes the first that is not.
     fn lost(&self, state: &State) -> Option<String> {
         let was_said = |said: &u32| state.said.binary_search(said).is_ok();
         let mut decided = self.decided.iter().filter(|(said, _)| was_said(said)).map(|(_, change)| *change);
         let keepers = |change| (0..state.voters.len()).filter(|&at| self.voter(state, at).keeps(change)).count();
         let lost = decided.find(|&change| 2 * keepers(change) <= state.voters.len())?;
-        Some(format!("change {} of term {} is decided, and no majority keeps it", lost.epoch, lost.term))
+        Some(format!("entry {} of term {} is committed but is not stored on a majority", lost.epoch, lost.term))
     }
 }
 
@@ -201,11 +206,12 @@ impl Space for Elections {
     fn first(&mut self) -> State {
         let mut state = self.founded.clone();
         if self.scope.is_led {
-            // It asks, is answered, and counts.
+            // The first voter requests votes, the second grants one, and the first receives it.
             let (waits, writes, hears) = (Some(Happening::Waits), Some(Happening::Writes), None);
             for (at, happening) in [(0, waits), (0, writes), (1, hears), (1, writes), (0, hears)] {
                 let happening = happening.unwrap_or_else(|| self.newest(&state, at));
-                state = self.after(&state, (at, happening)).expect("an election without trouble");
+                state =
+                    self.after(&state, (at, happening)).expect("every step of a fault-free election changes the state");
             }
         }
         state
@@ -267,48 +273,50 @@ impl Space for Elections {
         match happening {
             Happening::Hears(word) => match &self.said.all[word as usize] {
                 Said::Word { from, to, message } => format!("{from}>{to}/{} arrives", message.body.kind().name()),
-                Said::Leads { .. } | Said::Decided { .. } => unreachable!("that is for the judge"),
+                Said::Leads { .. } | Said::Decided { .. } => {
+                    unreachable!("only messages are delivered; other outputs are for the checker")
+                }
             },
-            Happening::Writes => format!("{name}'s oldest store ends"),
-            Happening::Waits => format!("{name} loses its patience"),
-            Happening::Stops => format!("{name} stops"),
-            Happening::Starts => format!("{name} starts again"),
+            Happening::Writes => format!("{name}'s oldest storage operation completes"),
+            Happening::Waits => format!("{name} times out"),
+            Happening::Stops => format!("{name} crashes"),
+            Happening::Starts => format!("{name} restarts"),
         }
     }
 }
 
-/// Whom a voter has told in which term that it votes for somebody, and for whom.
+/// Returns the voter, term and candidate if the output casts a vote.
 fn vote(said: &Said) -> Option<(NodeId, u64, NodeId)> {
     let Said::Word { from, to, message: Message { body: Body::ConfigLog(message), .. } } = said else { return None };
     match message {
-        // Whoever asks has voted for itself.
+        // A candidate has voted for itself.
         ConfigLogMessage::RequestVote { term, is_trial: false, .. } => Some((*from, term.0, *from)),
         ConfigLogMessage::Vote { asked, is_trial: false, is_given: true, .. } => Some((*from, asked.0, *to)),
         _ => None,
     }
 }
 
-/// Why two things cannot both have been said.
+/// Describes why two outputs must not both occur, if they conflict.
 fn contradiction(a: &Said, b: &Said) -> Option<String> {
     match (a, b) {
         (Said::Leads { node, boot, term, .. }, Said::Leads { node: other, boot: then, term: its, .. })
             if term == its && (node, boot) != (other, then) =>
         {
-            Some(format!("{node} leads in term {term}, as {other} did"))
+            Some(format!("{node} is leader in term {term}, in which {other} was also leader"))
         }
         (Said::Decided { change, .. }, Said::Decided { change: other, .. })
             if change.epoch == other.epoch && change != other =>
         {
             let (epoch, term, its) = (change.epoch, change.term, other.term);
-            Some(format!("change {epoch} is that of term {term} here, and that of term {its} there"))
+            Some(format!("entry {epoch} is committed both with term {term} and with term {its}"))
         }
-        (Said::Leads { node, term, last, .. }, Said::Decided { change, by }) if term > by && last < change => {
-            Some(format!("{node} leads in term {term} without change {} of term {}", change.epoch, change.term))
-        }
+        (Said::Leads { node, term, last, .. }, Said::Decided { change, by }) if term > by && last < change => Some(
+            format!("{node} is leader in term {term} without committed entry {} of term {}", change.epoch, change.term),
+        ),
         _ => {
             let ((voter, term, one), (same, its, other)) = vote(a).zip(vote(b))?;
             let is_broken = (voter, term) == (same, its) && one != other;
-            is_broken.then(|| format!("{voter} gives its vote of term {term} to {one} and to {other}"))
+            is_broken.then(|| format!("{voter} votes for both {one} and {other} in term {term}"))
         }
     }
 }
@@ -317,7 +325,7 @@ fn contradiction(a: &Said, b: &Said) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Looks are blind to times and to what was drawn. So whoever looks like another must also do as the other does.
+    /// Fingerprints ignore times and random state, so voters with equal fingerprints must also behave equally.
     #[test]
     fn voters_that_look_alike_do_alike() {
         let scope = Scope { voters: 3, terms: 2, crashes: 1, trials: false, is_led: false };

@@ -1,7 +1,8 @@
-//! How a value looks to whoever does not care when it was written, by what chance, or by which number.
+//! State fingerprints: a hash of a serializable value that ignores times, random state and sequence numbers.
 //!
-//! Two states that differ in nothing else have the same futures where a schedule decides what time decides otherwise. So
-//! instants, storage tokens and the fields of [`BLIND_TO`] count for nothing; everything else does.
+//! In the model checker the schedule decides everything that time would otherwise decide, so two states that differ
+//! only in those parts have the same futures. Instants, storage tokens and the fields named in [`IGNORED_FIELDS`] are
+//! skipped; everything else is hashed.
 
 use serde::ser::{
     Error, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
@@ -10,27 +11,27 @@ use serde::ser::{
 use std::fmt::Display;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Readings of clocks, what was drawn, and counts of what has been.
+/// Names of the fields that hold clock readings, random state or counts of past events.
 const BLIND_TO: &[&str] =
     &["clock", "leases", "liveness", "now", "number", "rng", "rounds", "stamps", "stores_issued", "timers", "walls"];
 const BLIND_TO_TYPES: &[&str] = &["Instant", "StoreToken"];
 
-/// A number for how a value looks.
+/// Returns the fingerprint of `value`.
 pub(super) fn look(value: &impl Serialize) -> u64 {
     let mut look = Look(Xxh3::new());
-    value.serialize(&mut look).expect("plain data");
+    value.serialize(&mut look).expect("fingerprinting cannot fail");
     look.0.digest()
 }
 
 struct Look(Xxh3);
 
-/// It cannot be: a look takes in whatever it is shown.
+/// The error type that `Serializer` requires. It never occurs, because hashing accepts any input.
 #[derive(Debug)]
 struct Never;
 
 impl Display for Never {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("plain data")
+        f.write_str("fingerprinting cannot fail")
     }
 }
 impl std::error::Error for Never {}
@@ -46,7 +47,8 @@ impl Look {
         Ok(())
     }
 
-    /// Lengths and variants come before what they hold, so that no two values look alike by where they are cut.
+    /// Hashes a length or variant index before the contents, so that different values never produce the same byte
+    /// sequence.
     fn opens(&mut self, mark: usize) -> Result<&mut Self, Never> {
         self.takes(&(mark as u64).to_le_bytes())?;
         Ok(self)
@@ -122,10 +124,10 @@ impl Serializer for &mut Look {
         value.serialize(self.opens(variant as usize)?)
     }
     fn serialize_seq(self, len: Option<usize>) -> Result<Self, Never> {
-        self.opens(len.expect("collections know their length"))
+        self.opens(len.expect("serialized collections have a known length"))
     }
     fn serialize_map(self, len: Option<usize>) -> Result<Self, Never> {
-        self.opens(len.expect("collections know their length"))
+        self.opens(len.expect("serialized collections have a known length"))
     }
     fn serialize_tuple(self, _: usize) -> Result<Self, Never> {
         Ok(self)

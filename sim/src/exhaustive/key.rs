@@ -1,10 +1,12 @@
-//! A few operations on one key of a register or a chain: every order in which they can begin, arrive, be lost and end.
+//! Model of a few operations on one register or chain key: explores every interleaving of invocations, deliveries,
+//! losses and completions.
 //!
-//! Time stands still and nothing is drawn: from each state every message on its way may arrive or, so often as allowed,
-//! be lost; every node's oldest storage operation may end; every operation may begin; a node may stop for good. The head of a chain may
-//! be left out, of which each node learns in its own time. Each answer is judged by the checker at once.
+//! Time does not advance and nothing is random. In each state, any in-flight message may be delivered or, up to a
+//! limit, lost; any node's oldest storage operation may complete; any operation may start; and a node may crash
+//! permanently. The head of a chain may be removed, which each node learns at its own time. The linearizability checker
+//! runs after every response.
 //!
-//! The nodes are the core's own; storage is a map that ends one operation at a time, in order.
+//! The nodes are real core nodes. Storage is a map that completes one operation at a time, in order.
 
 use super::{Explored, Limits, Space, follow};
 use crate::oracle::Property;
@@ -25,18 +27,18 @@ use quorate_core::{Effect, Effects, Input, Node, Standing};
 use quorate_traces::Do;
 use std::collections::VecDeque;
 
-/// What is explored.
+/// The bounds of the model.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// How many nodes, each a home of the one key.
+    /// The number of nodes, each of them a replica of the key.
     pub nodes: u32,
-    /// Whether they are a chain, which is to go on without its head; otherwise the key is a register.
+    /// Whether the nodes form a chain whose head is removed. Otherwise the key is a register.
     pub chain: bool,
-    /// The operations, each by a client of its own: its coordinator and what it does.
+    /// The coordinator and kind of each operation. Each operation has its own client.
     pub ops: Vec<(NodeId, Do)>,
-    /// How many messages may be lost.
+    /// The maximum number of lost messages.
     pub losses: u8,
-    /// How many nodes may stop for good.
+    /// The maximum number of nodes that crash permanently.
     pub crashes: u8,
 }
 
@@ -50,7 +52,7 @@ pub(super) struct State {
     calls: Vec<Call>,
     losses: u8,
     crashes: u8,
-    /// Who has not heard yet that the head is left out.
+    /// For each node, whether it has yet to learn that the head was removed.
     unaware: Vec<bool>,
     step: u32,
 }
@@ -75,10 +77,10 @@ pub(super) enum Step {
 const NOW: Now = Now { monotonic: Instant::from_micros(1_000_000), wall: WallTime::from_micros(1_700_000_000_000_000) };
 
 fn key(name: &'static str) -> Key {
-    Key::new(Bytes::from_static(name.as_bytes())).expect("a short name")
+    Key::new(Bytes::from_static(name.as_bytes())).expect("the key name is short enough")
 }
 
-/// Follows every schedule of a scope, breadth first.
+/// Explores every schedule within `scope`, breadth first.
 pub fn explore(scope: &Scope, limits: Limits) -> Explored {
     follow(&mut scope.clone(), limits)
 }
@@ -110,7 +112,7 @@ impl Space for Scope {
 }
 
 impl State {
-    /// All nodes founded and known to one another, each with a lease of stamps.
+    /// Creates a bootstrapped cluster in which all nodes know each other and hold a timestamp lease.
     fn founded(scope: &Scope) -> Self {
         let count = scope.nodes;
         let member = |id: u32| Member::new(NodeId(id), "z", "r");
@@ -118,8 +120,8 @@ impl State {
         let mode = if scope.chain { Mode::Chain } else { Mode::Register };
         let keyspace = Keyspace::new(Bytes::new(), mode, [n, 1, 1]);
         let founding = Founding::checked(ClusterId(1), (1..=count).map(member).collect(), 16, n, vec![keyspace]);
-        let founding = founding.expect("a small cluster");
-        // What is left out is decided by the schedule.
+        let founding = founding.expect("the bootstrap configuration is valid");
+        // Disable elections for chains: the schedule decides when the head is removed.
         let election_timeout = if scope.chain { Duration::ZERO } else { Config::default().election_timeout };
         let config = Config { election_timeout, ..Config::default() };
         let node = |id: u32| Some(Node::found(NodeId(id), founding.clone(), config.clone(), u64::from(id)));
@@ -143,7 +145,7 @@ impl State {
             let (peer, within) = (NodeId(peer), Duration::ZERO);
             state.feed(node as usize - 1, Input::PeerWall { peer, within, wall: NOW.wall });
         }
-        // A first write through each node, of another key, takes out its lease.
+        // Write another key through each node, so that the node acquires its timestamp lease.
         for node in 0..count as usize {
             let call = CallId { connection: u64::MAX, sequence: node as u64 };
             let request = request(key("warm"), Do::Put, Bytes::from_static(b"w"));
@@ -151,11 +153,11 @@ impl State {
             state.settle();
         }
         let members = state.nodes.iter().flatten().all(|node| node.standing() == Standing::Member);
-        assert!(members, "a cluster without faults is founded");
+        assert!(members, "a fault-free cluster must finish bootstrap");
         state
     }
 
-    /// Everything on its way arrives, everything begun ends.
+    /// Delivers all in-flight messages and completes all storage operations, until none are left.
     fn settle(&mut self) {
         loop {
             if let Some((from, to, message)) = (!self.flying.is_empty()).then(|| self.flying.remove(0)) {
@@ -172,7 +174,7 @@ impl State {
         let mut steps = Vec::new();
         let unbegun = (0..scope.ops.len()).filter(|&op| self.calls[op].begun.is_none());
         steps.extend(unbegun.filter(|&op| self.nodes[scope.ops[op].0.0 as usize - 1].is_some()).map(Step::Begin));
-        // Equal messages are one choice.
+        // Identical messages count as one choice.
         let different = (0..self.flying.len()).filter(|&at| !self.flying[..at].contains(&self.flying[at]));
         steps.extend(different.clone().map(Step::Arrive));
         if self.losses > 0 {
@@ -210,10 +212,14 @@ impl State {
             Step::End(node) => self.end_store(node),
             Step::Learn(node) => {
                 self.unaware[node] = false;
-                let cluster = self.nodes[node].as_ref().and_then(Node::cluster).expect("it runs");
-                let place = cluster.place(&key("k")).expect("one keyspace takes all");
+                let cluster = self.nodes[node].as_ref().and_then(Node::cluster).expect("the node is running");
+                let place = cluster.place(&key("k")).expect("the only keyspace covers every key");
                 let (group, partition) = (place.group, place.partition);
-                let head = cluster.replicas(group, partition).chain().head().expect("nobody else is left out");
+                let head = cluster
+                    .replicas(group, partition)
+                    .chain()
+                    .head()
+                    .expect("no other member has been removed from the chain");
                 let step = PartitionChange { group, partition, step: ClusterStep::Out { node: head } };
                 let change = Change::Partitions(vec![step]);
                 self.feed(node, Input::Committed { epoch: Epoch(2), change });
@@ -237,9 +243,9 @@ impl State {
             Step::Begin(op) => format!("{:?} {} begins at {}", scope.ops[op].1, op + 1, scope.ops[op].0),
             Step::Arrive(at) => format!("{} arrives", message(at)),
             Step::Lose(at) => format!("{} is lost", message(at)),
-            Step::End(node) => format!("n{}'s oldest store ends", node + 1),
-            Step::Stop(node) => format!("n{} stops", node + 1),
-            Step::Learn(node) => format!("n{} learns that the head is left out", node + 1),
+            Step::End(node) => format!("n{}'s oldest storage operation completes", node + 1),
+            Step::Stop(node) => format!("n{} crashes", node + 1),
+            Step::Learn(node) => format!("n{} learns that the head was removed", node + 1),
         }
     }
 
@@ -278,7 +284,8 @@ impl State {
         self.feed(node, Input::Stored { token, outcome, synced });
     }
 
-    /// A number for everything that can still matter. Of the past: the answers, and which ended before which began.
+    /// Hashes the state that can affect future behaviour. Of the history, that is the responses and the real-time order
+    /// of the operations.
     fn fingerprint(&self) -> u64 {
         let flying: Vec<u64> = self.flying.iter().map(fingerprint_of).collect();
         let before = |a: &Call, b: &Call| a.ended.zip(b.begun).is_some_and(|(ended, begun)| ended < begun);
@@ -286,11 +293,11 @@ impl State {
         let calls: Vec<_> = self.calls.iter().map(|call| (call.begun.is_some(), &call.answer)).collect();
         let past = (&calls, &order, self.losses, self.crashes, &self.unaware, &flying);
         let present = (&self.nodes, &self.rows, &self.stores);
-        let bytes = postcard::to_allocvec(&(past, present)).expect("plain data");
+        let bytes = postcard::to_allocvec(&(past, present)).expect("the state is serializable");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 
-    /// Whether the answers so far can be explained.
+    /// Checks that the history so far is linearizable.
     fn judge(&self, scope: &Scope) -> Option<(Property, String)> {
         if self.calls.iter().all(|call| call.ended != Some(self.step)) {
             return None;
@@ -330,7 +337,7 @@ impl State {
 }
 
 fn fingerprint_of((from, to, message): &(NodeId, NodeId, Message)) -> u64 {
-    let bytes = postcard::to_allocvec(&(from, to, message)).expect("plain data");
+    let bytes = postcard::to_allocvec(&(from, to, message)).expect("the state is serializable");
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 
@@ -344,7 +351,7 @@ fn request(key: Key, what: Do, value: Bytes) -> ClientRequest {
         Do::Put => Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None },
         Do::Delete => Command::Delete { context: None, presented: None },
         Do::Expire => Command::Expire { after: None },
-        // Where there is nothing.
+        // Set the value only if the key is absent.
         Do::Swap => Command::Attempt(Attempt { when: Condition::Absent, then: Edit::Put(value), tells: true }),
     };
     ClientRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command }

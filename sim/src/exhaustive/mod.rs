@@ -1,14 +1,15 @@
-//! Small scopes, exhaustively: every schedule of a small cluster, breadth first, to a depth.
+//! Bounded model checking: explores every schedule of a small cluster, breadth first, up to a given depth.
 //!
-//! Most bugs of a protocol show in small cases if only all of them are tried (Jackson's small scope hypothesis). States
-//! that look alike are visited once, and each is judged at once, so what is found first is shortest.
+//! Most protocol bugs appear in small cases, provided that all of them are tried (Jackson's small scope hypothesis).
+//! States with the same fingerprint are visited once. Each state is checked as soon as it is reached, so the first
+//! counterexample found is a shortest one.
 //!
-//! | file | what it follows |
+//! | file | contents |
 //! |---|---|
-//! | key | a few operations on one key, and what they are answered |
-//! | election | the configuration log: who leads, and what is decided |
-//! | voter | one of its nodes |
-//! | look | how a state looks to whoever does not care for times |
+//! | key | model of a few operations on one key and their responses |
+//! | election | model of the Raft configuration log: leader election and commitment |
+//! | voter | one node of the election model |
+//! | fingerprint | state hashes that ignore times |
 
 pub mod election;
 mod fingerprint;
@@ -18,52 +19,52 @@ mod voter;
 use crate::oracle::Property;
 use std::collections::BTreeSet;
 
-/// What was found.
+/// The result of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explored {
-    /// States that look different.
+    /// The number of distinct states visited.
     pub states: usize,
-    /// Steps from one to another.
+    /// The number of transitions tried.
     pub steps: u64,
-    /// All schedules were followed to this many steps.
+    /// The depth to which all schedules were explored.
     pub depth: u32,
-    /// No schedule goes on beyond what was followed.
+    /// Whether the whole state space was explored.
     pub complete: bool,
-    /// The shortest schedule that breaks a promise, and which.
+    /// The shortest counterexample, if any: the violated property, the schedule and a description.
     pub broken: Option<(Property, Vec<String>, String)>,
 }
 
-/// How far schedules are followed.
+/// Bounds on an exploration.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// So many steps.
+    /// The maximum number of steps in a schedule.
     pub depth: u32,
-    /// Until so many states were visited.
+    /// The number of visited states at which the search stops.
     pub states: usize,
 }
 
-/// What can be followed: states, and the steps from one to the next.
+/// A state space: states and the transitions between them.
 trait Space {
     type State: Clone;
     type Step: Copy;
 
     fn first(&mut self) -> Self::State;
-    /// Every step that is possible there.
+    /// Returns every step that is enabled in `state`.
     fn steps(&self, state: &Self::State) -> Vec<Self::Step>;
-    /// Where a step leads; absent if it changes nothing.
+    /// Returns the state that `step` leads to, or `None` if the step changes nothing.
     fn after(&mut self, state: &Self::State, step: Self::Step) -> Option<Self::State>;
-    /// A number for everything that can still matter.
+    /// Hashes the parts of `state` that can affect future behaviour.
     fn look(&self, state: &Self::State) -> u64;
-    /// What is broken there.
+    /// Returns the property that `state` violates, if any, with a description.
     fn judge(&self, state: &Self::State) -> Option<(Property, String)>;
     fn words(&self, state: &Self::State, step: Self::Step) -> String;
 }
 
-/// Follows every schedule, breadth first.
+/// Explores every schedule, breadth first.
 fn follow<S: Space>(space: &mut S, limits: Limits) -> Explored {
     let first = space.first();
     let mut seen = BTreeSet::from([space.look(&first)]);
-    // For each state its predecessor and the step that led there.
+    // For each state, its predecessor and the step that led to it.
     let mut paths: Vec<(u32, Option<S::Step>)> = vec![(0, None)];
     let mut found = Explored { states: 1, steps: 0, depth: 0, complete: true, broken: None };
     let mut frontier = vec![(first, 0)];
@@ -101,7 +102,7 @@ fn follow<S: Space>(space: &mut S, limits: Limits) -> Explored {
     found
 }
 
-/// The steps that lead to a state, in words.
+/// Describes the steps that lead to the state with index `at`.
 fn schedule<S: Space>(space: &mut S, paths: &[(u32, Option<S::Step>)], mut at: u32) -> Vec<String> {
     let mut steps = Vec::new();
     while let (before, Some(step)) = paths[at as usize] {
@@ -112,7 +113,7 @@ fn schedule<S: Space>(space: &mut S, paths: &[(u32, Option<S::Step>)], mut at: u
     let mut words = Vec::new();
     for &step in steps.iter().rev() {
         words.push(space.words(&state, step));
-        state = space.after(&state, step).expect("it has led on before");
+        state = space.after(&state, step).expect("this step changed the state during the search");
     }
     words
 }

@@ -1,7 +1,9 @@
-//! One voter beside its disk, for whom every input comes late.
+//! One Raft voter and its disk, for the election model. Every input arrives after all of the voter's timers have
+//! expired.
 //!
-//! Whoever hears something has waited long before: it has lost sight of its leader, and gives its vote to whoever deserves
-//! it. A voter that refuses because it hears a leader is one whom the question has not reached.
+//! A voter that receives a message has therefore already timed out on its leader, and grants its vote to any eligible
+//! candidate. A voter that would refuse because it still hears from a leader is modelled as one that never receives the
+//! request.
 
 use super::fingerprint::look;
 use quorate_core::cluster::ClusterRow;
@@ -16,58 +18,59 @@ use quorate_core::types::version::Hlc;
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Longer than anybody waits for anything.
+/// The time that passes before each input. Longer than any timeout.
 const LATE: Duration = Duration::from_secs(100_000);
-/// How much of a log is durable is for those to know who look for lost disks.
+/// A fixed durable log position. It is used only to detect lost disks, which this model does not cover.
 const SYNCED: LogPosition = LogPosition(1_000);
 
 #[derive(Clone)]
 pub(super) struct Voter {
     id: NodeId,
-    /// Absent while it is down.
+    /// The node, or `None` while it is down.
     node: Option<Node>,
     disk: MapTree,
-    /// What the configuration log has asked of the disk, in order.
+    /// The pending storage operations of the configuration log, in order.
     stores: VecDeque<(StoreToken, StoreOp)>,
     now: Instant,
-    /// Up to here its disk has what changes have made of the cluster.
+    /// The last epoch whose applied cluster state is on disk.
     read: Epoch,
-    /// The changes that stand there by themselves.
+    /// The log entries on disk, with their terms.
     entries: BTreeMap<Epoch, Term>,
 }
 
-/// What can happen to a voter.
+/// An event that can happen to a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Happening {
-    /// It hears something: which of all that was ever said.
+    /// A message is delivered. The number is its index among all outputs.
     Hears(u32),
-    /// Its oldest storage operation ends.
+    /// The voter's oldest storage operation completes.
     Writes,
-    /// It loses its patience with whoever leads, or with those who have not chosen it; a leader with those who are silent.
+    /// A timeout fires: a follower gives up on its leader, a candidate on its election, or a leader on unresponsive
+    /// followers.
     Waits,
-    /// Its process ends, and with it what is not on its disk.
+    /// The process crashes and loses everything that is not on disk.
     Stops,
-    /// It starts again.
+    /// The process restarts.
     Starts,
 }
 
-/// What a voter does that others, or a judge, may hear of.
+/// An output of a voter: a message to another voter, or an observation for the checker.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "each is kept once")]
+#[expect(clippy::large_enum_variant, reason = "each output is stored only once")]
 pub(super) enum Said {
     Word {
         from: NodeId,
         to: NodeId,
         message: Message,
     },
-    /// It was elected.
+    /// The node was elected leader.
     Leads {
         node: NodeId,
         boot: Boot,
         term: Term,
         last: EntryId,
     },
-    /// It has heard in a term that a change is decided.
+    /// The node learned, in term `by`, that an entry is committed.
     Decided {
         change: EntryId,
         by: Term,
@@ -75,7 +78,7 @@ pub(super) enum Said {
 }
 
 impl Said {
-    /// How it looks to whoever hears it.
+    /// Returns the fingerprint of this output.
     pub(super) fn look(&self) -> u64 {
         match self {
             Self::Word { from, to, message } => look(&(from, to, message)),
@@ -86,7 +89,7 @@ impl Said {
 }
 
 fn config() -> Config {
-    // Who is alive, and who holds which keys, is not looked at.
+    // Disable failure detection and anti-entropy, which are outside the model.
     Config { probe_interval: Duration::ZERO, repair_interval: Duration::ZERO, ..Config::default() }
 }
 
@@ -98,11 +101,11 @@ impl Voter {
     }
 
     pub(super) fn sender(&self) -> Sender {
-        self.running().sender().expect("it was founded")
+        self.running().sender().expect("the node has been bootstrapped")
     }
 
     fn running(&self) -> &Node {
-        self.node.as_ref().expect("it runs")
+        self.node.as_ref().expect("the node is running")
     }
 
     #[cfg(test)]
@@ -114,18 +117,18 @@ impl Voter {
         self.node.is_some()
     }
 
-    /// Everything that its future depends on.
+    /// Hashes everything that the voter's future behaviour depends on.
     pub(super) fn look(&self) -> u64 {
-        let durable = store::facts(&self.disk).expect("a sound disk");
+        let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
         look(&(self.id, &self.node, durable, &self.stores))
     }
 
-    /// Whether its disk keeps a change, or what that has made of the cluster.
+    /// Returns whether the disk holds `change`, either as a log entry or applied to the cluster state.
     pub(super) fn keeps(&self, change: EntryId) -> bool {
         self.read >= change.epoch || self.entries.get(&change.epoch) == Some(&change.term)
     }
 
-    /// What can happen to it without a word from others, in so many terms.
+    /// Returns the events that can happen without a message from another node, when terms are limited to `terms`.
     pub(super) fn prospects(&self, terms: u64, may_stop: bool) -> Vec<Happening> {
         let Some(node) = &self.node else { return vec![Happening::Starts] };
         let (term, leader) = node.leader();
@@ -140,9 +143,9 @@ impl Voter {
     }
 
     pub(super) fn write(&mut self) -> Vec<Said> {
-        let (token, op) = self.stores.pop_front().expect("something is on its way to the disk");
+        let (token, op) = self.stores.pop_front().expect("a storage operation is pending");
         let outcome = self.disk.carry_out(op);
-        let durable = store::facts(&self.disk).expect("a sound disk");
+        let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
         self.entries = durable.entries.iter().map(|(epoch, entry)| (*epoch, entry.term)).collect();
         if let Some(ClusterRow::Read(read)) = durable.cluster.all().last() {
             self.read = read.epoch;
@@ -154,7 +157,7 @@ impl Voter {
         self.take(Input::Tick)
     }
 
-    /// Others say that it would have their votes.
+    /// Delivers a granted pre-vote from each of the other voters.
     pub(super) fn be_encouraged(&mut self, others: &[(NodeId, Sender)]) -> Vec<Said> {
         let (me, mut said) = (self.id, Vec::new());
         for &(from, sender) in others.iter().filter(|(node, _)| *node != me) {
@@ -173,7 +176,7 @@ impl Voter {
     }
 
     pub(super) fn start(&mut self) -> Vec<Said> {
-        let durable = store::facts(&self.disk).expect("a sound disk");
+        let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
         self.node = Some(Node::recover(config(), u64::from(self.id.0), &durable, SYNCED));
         self.take(Input::Tick)
     }
@@ -182,7 +185,7 @@ impl Voter {
         let (mut inputs, mut said) = (VecDeque::from([input]), Vec::new());
         let mut effects = Effects::default();
         while let Some(input) = inputs.pop_front() {
-            // Whoever is down hears nothing.
+            // A node that is down ignores all input.
             let Some(node) = &mut self.node else { return said };
             self.now = self.now + LATE;
             let now = Now { monotonic: self.now, wall: WallTime::from_micros(1_700_000_000_000_000) };
@@ -195,13 +198,13 @@ impl Voter {
                         said.extend(decided(&op).map(|change| Said::Decided { change, by }));
                         self.stores.push_back((token, op));
                     }
-                    // What others ask of the disk is no part of an election.
+                    // Other storage operations do not affect elections, so they complete immediately.
                     Effect::Store { token, op } => {
                         let outcome = self.disk.carry_out(op);
                         inputs.push_back(Input::Stored { token, outcome, synced: SYNCED });
                     }
                     Effect::Notice(Notice::ConfigLog(ConfigLogNotice::Leads { term, last })) => {
-                        let boot = node.sender().expect("it was founded").boot;
+                        let boot = node.sender().expect("the node has been bootstrapped").boot;
                         said.push(Said::Leads { node: self.id, boot, term, last });
                     }
                     Effect::Notice(_) | Effect::Reply { .. } => {}
@@ -212,7 +215,7 @@ impl Voter {
     }
 }
 
-/// The change that a node is about to act by.
+/// Returns the committed entry that this storage operation applies, if any.
 fn decided(op: &StoreOp) -> Option<EntryId> {
     let StoreOp::Apply { steps } = op else { return None };
     steps.iter().find_map(|step| match step {

@@ -1,7 +1,7 @@
-//! Two runs that should be equal and are not: where they part.
+//! Finds the point at which two runs that should be identical diverge.
 //!
-//! Both are walked side by side until their folds differ; then the event before, and every node whose state differs, are
-//! what to look at.
+//! Both runs are stepped in lockstep until their digests differ. The result names the event just processed and every
+//! node whose state differs.
 
 use crate::debug::Moment;
 use crate::debug::Session;
@@ -9,30 +9,31 @@ use crate::explain::difference::{Difference, differences};
 use quorate_core::types::id::NodeId;
 use std::fmt;
 
-/// Fields of one node that are named.
+/// The maximum number of differing fields reported per node.
 const FIELDS_MAX: usize = 12;
 
-/// Where two runs part.
+/// The point at which two runs diverge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parting {
-    /// After so many events the folds differ for the first time.
+    /// The number of events after which the digests first differ.
     pub step: u64,
-    /// The event of the left run; `None` if it had none left.
+    /// The left run's event, or `None` if that run had ended.
     pub left: Option<Moment>,
-    /// The event of the right run.
+    /// The right run's event, or `None` if that run had ended.
     pub right: Option<Moment>,
-    /// Nodes whose states differ then, with the first fields that do.
+    /// The nodes whose states differ after the event, each with its first differing fields.
     pub nodes: Vec<(NodeId, Vec<Difference>)>,
 }
 
 impl fmt::Display for Parting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let show = |moment: &Option<Moment>| moment.as_ref().map_or("its end".to_owned(), |moment| moment.to_string());
-        writeln!(f, "the runs part at event {}", self.step)?;
+        let show =
+            |moment: &Option<Moment>| moment.as_ref().map_or("end of run".to_owned(), |moment| moment.to_string());
+        writeln!(f, "the runs diverge at event {}", self.step)?;
         writeln!(f, "  left   {}", show(&self.left))?;
         writeln!(f, "  right  {}", show(&self.right))?;
         for (node, fields) in &self.nodes {
-            writeln!(f, "  {node} differs afterwards")?;
+            writeln!(f, "  state of {node} differs after this event")?;
             for Difference { path, left, right } in fields {
                 writeln!(f, "    {path}\n      left   {left}\n      right  {right}")?;
             }
@@ -41,7 +42,7 @@ impl fmt::Display for Parting {
     }
 }
 
-/// Walks two runs side by side. `None` if they end equal.
+/// Steps two runs in lockstep and returns their first divergence, or `None` if they are identical to the end.
 pub fn bisect(mut left: Session, mut right: Session) -> Option<Parting> {
     loop {
         let (left_next, right_next) = (left.next_moment(), right.next_moment());

@@ -1,9 +1,9 @@
-//! Why a run failed: which records are necessary, and from when on nothing could be done.
+//! Causal analysis of a failing run: which plan records are necessary, and when the failure became inevitable.
 //!
-//! *Necessary* is what counterfactual runs say: leave one record out, or lose one message, and the violation is gone.
-//! *Inevitable* is asked of the future: from a moment t, do all branches with other luck fail the same way, and the one in
-//! which everything is healed at once? Going back in steps of 1, 2, 4, ... from the end finds the latest moment at which
-//! some branch still escapes.
+//! A record or message is *necessary* if the violation disappears when the run is repeated without it. A failure is
+//! *inevitable* from a point in the run if every branch from that point fails in the same way: several with different
+//! random seeds, and one in which all faults heal at once. Stepping back from the end by 1, 2, 4, ... events finds the
+//! latest point at which some branch still passes.
 
 use crate::Stopwatch;
 use crate::debug::Session;
@@ -12,33 +12,34 @@ use crate::run::{EVENTS_MAX, run};
 use quorate_traces::{Act, Directive, FaultRecord, MessageName, Op, Plan};
 use std::collections::BTreeSet;
 
-/// Futures that are tried from one moment.
+/// The number of reseeded branches tried from each point.
 const BRANCHES: u64 = 8;
-/// Messages that are lost in turn, the last ones first.
+/// The maximum number of messages that are dropped in turn, starting with the last.
 const MESSAGES_MAX: usize = 1_000;
 
-/// Why a run failed.
+/// The result of a causal analysis.
 #[derive(Clone, Debug)]
 pub struct Why {
-    /// What is broken.
+    /// The violated property.
     pub property: Property,
-    /// Faults without which it is not.
+    /// The faults that are necessary for the violation.
     pub faults: Vec<FaultRecord>,
-    /// Operations without which it is not.
+    /// The operations that are necessary for the violation.
     pub ops: Vec<Op>,
-    /// Decisions about messages without which it is not.
+    /// The message directives that are necessary for the violation.
     pub directives: Vec<Directive>,
-    /// Messages without which it is not: the event at which each arrives, when, and its name; in order.
+    /// The messages that are necessary for the violation, in order: the event number and time of each delivery, and the
+    /// message's name.
     pub messages: Vec<(u64, u64, MessageName)>,
-    /// Events after which every branch failed, and the virtual time then.
+    /// The event count after which every branch failed, and the simulated time at that point.
     pub inevitable_from: Option<(u64, u64)>,
-    /// Events of the whole run.
+    /// The number of events in the whole run.
     pub events: u64,
-    /// Whether time ran out first: then some records were not asked about.
+    /// Whether the time budget ran out, in which case some records were not tested.
     pub out_of_time: bool,
 }
 
-/// Asks why a plan fails, for at most so many milliseconds. `None` if it does not.
+/// Analyses why `plan` fails, for at most `budget_ms` milliseconds. Returns `None` if it passes.
 pub fn why(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Why> {
     let report = run(plan);
     let property = report.first()?.property;
@@ -69,7 +70,7 @@ pub fn why(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Why
     Some(Why { property, faults, ops, directives, messages, inevitable_from, events: report.events, out_of_time })
 }
 
-/// Every message that arrives, the first time it does.
+/// Returns the first delivery of every message.
 fn arrivals(plan: &Plan) -> Vec<(u64, u64, MessageName)> {
     let Ok(mut session) = Session::new(plan) else { return Vec::new() };
     let (mut arrivals, mut seen) = (Vec::new(), BTreeSet::new());
@@ -84,7 +85,7 @@ fn arrivals(plan: &Plan) -> Vec<(u64, u64, MessageName)> {
     arrivals
 }
 
-/// The earliest moment found from which every branch fails.
+/// Returns the earliest point found from which every branch fails.
 fn inevitable_from(plan: &Plan, property: Property, events: u64, in_time: &dyn Fn() -> bool) -> Option<(u64, u64)> {
     let at = |step: u64| {
         let mut session = Session::new(plan).ok()?;
@@ -102,7 +103,7 @@ fn inevitable_from(plan: &Plan, property: Property, events: u64, in_time: &dyn F
         let reseed = |seed: u64| seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ step;
         fails(&Session::heal) && (0..BRANCHES).all(|seed| fails(&|branch| branch.reseed(reseed(seed))))
     };
-    // The last event itself breaks the promise; go back in growing steps while every branch fails.
+    // The last event causes the violation. Step back by doubling distances while every branch fails.
     let (mut earliest, mut back) = (None, 1);
     let mut escape = 0;
     while in_time() && back <= events {

@@ -1,22 +1,22 @@
-//! Two states side by side: which fields differ, by their paths.
+//! Field-by-field comparison of two states.
 //!
-//! A state is known by what its `Debug` form says, as a tree of fields; so anything that can be printed can be compared,
-//! and a field that is new tomorrow is compared too. An entry that only one side has shows an empty other side.
+//! A state's pretty-printed `Debug` output is parsed as a tree of fields. Anything printable can therefore be compared,
+//! and new fields are covered automatically. If only one side has an entry, the other side is shown as empty.
 
 use std::collections::BTreeMap;
 
-/// A field that differs.
+/// A field whose value differs between two states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Where: names and places from the outside in.
+    /// The path to the field: names and indexes, outermost first.
     pub path: String,
-    /// What the left one has.
+    /// The value in the left state.
     pub left: String,
-    /// What the right one has.
+    /// The value in the right state.
     pub right: String,
 }
 
-/// The fields in which two pretty-printed states differ, at most so many.
+/// Returns up to `max` fields in which two pretty-printed states differ.
 pub fn differences(left: &str, right: &str, max: usize) -> Vec<Difference> {
     let (left, right) = (leaves(left), leaves(right));
     let mut found = Vec::new();
@@ -31,7 +31,7 @@ pub fn differences(left: &str, right: &str, max: usize) -> Vec<Difference> {
     found
 }
 
-/// All leaves of a pretty-printed value, by path. An element without a name is known by its place.
+/// Returns all leaves of a pretty-printed value, by path. Unnamed elements are identified by their index.
 fn leaves(text: &str) -> BTreeMap<String, String> {
     let mut leaves = BTreeMap::new();
     let mut path: Vec<(String, usize)> = vec![(String::new(), 0)];
@@ -67,7 +67,7 @@ mod tests {
     use std::collections::BTreeMap as Map;
 
     #[derive(Debug, Default)]
-    #[expect(dead_code, reason = "printed")]
+    #[expect(dead_code, reason = "read only by the Debug impl")]
     struct State {
         term: u64,
         rows: Map<&'static str, Vec<u64>>,

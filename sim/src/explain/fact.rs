@@ -1,5 +1,5 @@
-//! The one fact that explains a read which missed a write: who held the write when the read was answered, and what had
-//! become of the messages that would have brought it to the others.
+//! Explains a stale read: which replicas held the missed write when the read was answered, and what happened to the
+//! messages that carried it to the others.
 
 use crate::action::names;
 use crate::debug::{Reach, Session};
@@ -10,8 +10,8 @@ use quorate_core::types::version::Version;
 use quorate_traces::{Do, Plan};
 use std::collections::BTreeMap;
 
-/// Says it of the first violation of a run, where that names a read and a newer write; `None` otherwise. The run is
-/// walked once more, up to the answer.
+/// Explains the first violation of a run if it involves a read and a newer write; otherwise returns `None`. Replays the
+/// run up to the read's response.
 pub(super) fn missed_write(plan: &Plan, report: &Report) -> Option<String> {
     let first = report.first()?;
     let named = || report.history.iter().filter(|record| first.ops.contains(&record.op));
@@ -24,7 +24,7 @@ pub(super) fn missed_write(plan: &Plan, report: &Report) -> Option<String> {
     Some(words(&homes, read, write))
 }
 
-/// Where the write was when the read was answered, home by home.
+/// Returns the status of the write on each replica at the time the read was answered.
 fn at_answer(
     mut session: Session,
     (key, version, since): (&str, Version, u64),
@@ -45,14 +45,14 @@ fn at_answer(
             if deed.node == Some(read.via) && deed.words.starts_with("answers ") && session.now() >= read.invoke {
                 let way = |(node, reach)| match (reach, lost.get(&node)) {
                     (Reach::Held, _) => (node, Way::Held),
-                    (Reach::OnItsWay, _) => (node, Way::Not(format!("on its way to {node}"))),
-                    (Reach::Nowhere, Some(why)) => (node, Way::Not(format!("lost on its way to {node} ({why})"))),
-                    (Reach::Nowhere, None) => (node, Way::Not(format!("not at {node}"))),
+                    (Reach::OnItsWay, _) => (node, Way::Not(format!("in flight to {node}"))),
+                    (Reach::Nowhere, Some(why)) => (node, Way::Not(format!("lost in transit to {node} ({why})"))),
+                    (Reach::Nowhere, None) => (node, Way::Not(format!("not on {node}"))),
                 };
                 homes = Some(session.spread(key, version).into_iter().map(way).collect());
             }
         }
-        // Its client hears the last answer that was given before.
+        // The client receives the last response that was sent before this event.
         if told.moment.event == "answer" && told.moment.op == Some(read.op) {
             break;
         }
@@ -62,7 +62,7 @@ fn at_answer(
 
 enum Way {
     Held,
-    /// Where it was instead.
+    /// The replica lacks the write. The text says where the write was instead.
     Not(String),
 }
 
@@ -74,15 +74,15 @@ fn words(homes: &[(NodeId, Way)], read: &OpRecord, write: &OpRecord) -> String {
     });
     let (holders, others): (Vec<_>, Vec<_>) = (holders.collect(), others.collect());
     let held = match &holders[..] {
-        [] => "nobody held".to_owned(),
+        [] => "no replica held".to_owned(),
         [one] => format!("only {one} held"),
         several => format!("{} held", listed(several)),
     };
     let rest = if others.is_empty() { String::new() } else { format!("; it was {}", listed(&others)) };
-    format!("when {} answered op {}, {held} what op {} wrote{rest}", read.via, read.op, write.op)
+    format!("when {} answered op {}, {held} the write of op {}{rest}", read.via, read.op, write.op)
 }
 
-/// `a`, `a and b`, `a, b and c`.
+/// Formats a list as `a`, `a and b` or `a, b and c`.
 fn listed(parts: &[String]) -> String {
     match parts {
         [] => String::new(),

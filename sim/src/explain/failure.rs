@@ -1,4 +1,4 @@
-//! What a failing run prints: what, which seed, why, and how to see it again.
+//! The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
 
 use super::fact::missed_write;
 use crate::oracle::Violation;
@@ -10,20 +10,20 @@ use serde::Serialize;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// What the failure block needs to know beyond the run.
+/// Context for a failure report that is not part of the run itself.
 #[derive(Clone, Debug, Default)]
 pub struct Circumstances {
-    /// The commit, with its cleanliness: `3f2c1ab (clean)`.
+    /// The commit and the state of the working tree, e.g. `3f2c1ab (clean)`.
     pub commit: String,
-    /// Where the trace was written.
+    /// The path of the saved trace.
     pub trace_file: String,
-    /// The command that runs the seed again.
+    /// The command that reruns the seed.
     pub seed_command: String,
-    /// How many events the run had before it was made small.
+    /// The number of events in the run before it was shrunk.
     pub shrunk_from_events: Option<u64>,
 }
 
-/// The block of a failure, as text.
+/// Formats the report of a failure. Returns an empty string if the run passed.
 pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
     let mut text = String::new();
     let Some(first) = report.first() else { return text };
@@ -31,7 +31,7 @@ pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
     let property = first.property.name();
     let Circumstances { commit, trace_file, seed_command, shrunk_from_events } = about;
     let seed = report.seed;
-    let mut line = |words: std::fmt::Arguments<'_>| writeln!(text, "{words}").expect("a String takes everything");
+    let mut line = |words: std::fmt::Arguments<'_>| writeln!(text, "{words}").expect("writing to a String cannot fail");
     line(format_args!("FAIL  seed {seed:#x}  scenario={}  commit {commit}  property {property}{key}", report.scenario));
     line(format_args!("  {}", first.words));
     for op in ops_of(report, first) {
@@ -73,7 +73,7 @@ pub fn block(plan: &Plan, report: &Report, about: &Circumstances) -> String {
     text
 }
 
-/// The operations that a violation names, one line each.
+/// Formats the operations involved in a violation, one per line.
 fn ops_of(report: &Report, violation: &Violation) -> Vec<String> {
     let named = report.history.iter().filter(|record| violation.ops.contains(&record.op));
     let show = |record: &crate::OpRecord| {
@@ -99,32 +99,32 @@ fn seconds(micros: u64) -> String {
     format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
-/// One line of machine output about a seed.
+/// One line of machine-readable output, describing the run of one seed.
 #[derive(Debug, Serialize)]
 pub struct SeedLine<'a> {
     /// Always `seed`.
     pub t: &'static str,
     /// The seed.
     pub seed: String,
-    /// In one word.
+    /// The overall verdict.
     pub verdict: VerdictWord,
-    /// The promise that was broken.
+    /// The violated property, if any.
     pub property: Option<&'static str>,
-    /// Of which key.
+    /// The key involved in the violation.
     pub key: Option<&'a str>,
-    /// What happened.
+    /// A description of the violation.
     pub words: Option<&'a str>,
-    /// How many events.
+    /// The number of events processed.
     pub events: u64,
-    /// The fold over them.
+    /// The digest of the run.
     pub digest: String,
-    /// Where the trace of a failure was written.
+    /// The path of the saved trace, if the run failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<PathBuf>,
 }
 
 impl<'a> SeedLine<'a> {
-    /// The line of a report.
+    /// Creates the line for `report`.
     pub fn of(report: &'a Report) -> Self {
         let first = report.first();
         Self {
@@ -141,7 +141,7 @@ impl<'a> SeedLine<'a> {
     }
 }
 
-/// The trace of a run: its plan, what it came to, and its digests.
+/// Builds the trace of a run: its plan, its result and its digests.
 pub fn trace(name: &str, core: &str, plan: &Plan, report: &Report, origin: Origin) -> PlanTrace {
     let first = report.first();
     PlanTrace {

@@ -1,4 +1,4 @@
-//! A failure made small and explained: what is said of it, what it takes, why it happened, where two runs part.
+//! Failure analysis: failure reports, shrinking, causal analysis, and finding where two runs diverge.
 
 pub mod bisect;
 pub mod causality;

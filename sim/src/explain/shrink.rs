@@ -1,13 +1,14 @@
-//! Making a failing plan small: what is left is what it takes.
+//! Shrinking: reduces a failing plan to the parts that are needed for the failure.
 //!
-//! Delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, TSE 2002) over the
-//! schedule: faults first, then operations, each time in halves, quarters and so on down to single records; then what is
-//! left is made simpler (keys, clients, values, levels, contexts, durations, clocks, latencies, nodes). A smaller plan
-//! counts only if it breaks the same promise.
+//! This is delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, TSE 2002) over
+//! the schedule. Faults are removed first, then operations, in halves, quarters and so on down to single records. What
+//! remains is then simplified: keys, clients, values, consistency levels, contexts, durations, clocks, latencies and
+//! nodes. A smaller plan is accepted only if it violates the same property.
 //!
-//! Where every record seems to be needed, some are only needed to have the same luck: so each is left out with other luck as well.
+//! Some records seem necessary only because they influence random choices. When no record can be removed, each removal
+//! is therefore retried with other seeds.
 //!
-//! Since every stream of chance is split by purpose and link, taking a record out leaves the others where they were.
+//! Random streams are split by purpose and link, so removing a record does not disturb unrelated streams.
 
 use crate::Stopwatch;
 use crate::oracle::Property;
@@ -16,30 +17,30 @@ use crate::run::{decisions, run};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler};
 
-/// Values up to so many bytes are left as they are.
+/// Values of up to this many bytes are not shortened.
 const SHORT: usize = 12;
 
-/// So many records are few enough: nobody is helped by one fewer.
+/// A plan with at most this many records is small enough, and is not shrunk further by reseeding.
 const FEW: usize = 6;
-/// With so much other luck each record is left out.
+/// The number of alternative seeds tried for each removed record.
 const LUCKS: u64 = 4;
 
-/// A failing plan, made small.
+/// The result of shrinking a failing plan.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest plan found.
     pub plan: Plan,
-    /// What it comes to.
+    /// The report of that plan.
     pub report: Report,
-    /// How many runs it took.
+    /// The number of runs that shrinking took.
     pub runs: u64,
-    /// Whether time ran out first.
+    /// Whether the time budget ran out before shrinking finished.
     pub out_of_time: bool,
 }
 
-/// Makes a failing plan small, for at most so many milliseconds of the stopwatch.
+/// Shrinks a failing plan for at most `budget_ms` milliseconds, as measured by `stopwatch`.
 ///
-/// `None` if the plan does not fail.
+/// Returns `None` if the plan passes.
 pub fn shrink(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<Shrunk> {
     let report = run(plan);
     let property = report.first()?.property;
@@ -83,8 +84,8 @@ impl Search<'_> {
         self.stopwatch.elapsed_ms() >= self.deadline
     }
 
-    /// Changes the best plan, and keeps that if it fails the same way. Of a long plan a copy alone takes time, so that too is
-    /// made only while there is some.
+    /// Applies `change` to a copy of the best plan, and keeps the copy if it fails in the same way. Checks the deadline
+    /// first, because even copying a long plan is slow.
     fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         if self.is_out_of_time() {
             return false;
@@ -109,7 +110,7 @@ impl Search<'_> {
         self.list(|plan| plan.directives.len(), |plan, at| drop(plan.directives.drain(at)));
     }
 
-    /// Rates become directives about the few messages that matter, where that makes the plan smaller.
+    /// Replaces random fault rates with directives for the few messages that matter, if that makes the plan smaller.
     fn direct(&mut self) {
         let is_rate = |kind| {
             use FaultKind as K;
@@ -134,7 +135,7 @@ impl Search<'_> {
         }
     }
 
-    /// Takes out single records where that fails the same way with other luck.
+    /// Removes single records, if the plan then fails in the same way with another seed.
     fn try_luck(&mut self) {
         if records(&self.best) <= FEW {
             return;
@@ -157,7 +158,7 @@ impl Search<'_> {
         }
     }
 
-    /// Takes out as many records of a list as it can, in chunks of half of it, a quarter, and so on.
+    /// Removes as many records of one list as possible, halving the chunk size on each pass.
     fn list(&mut self, length: impl Fn(&Plan) -> usize, cut: impl Fn(&mut Plan, std::ops::Range<usize>)) {
         let mut chunk = length(&self.best);
         while chunk > 0 {
@@ -175,7 +176,7 @@ impl Search<'_> {
         }
     }
 
-    /// Tries plainer settings, one after the other.
+    /// Tries simpler settings, one at a time.
     fn simplify(&mut self) {
         let changes: [&dyn Fn(&mut Plan); 12] = [
             &|plan| {
@@ -209,7 +210,7 @@ impl Search<'_> {
         self.drop_nodes();
     }
 
-    /// Fewer keys and clients, and values as short as can be.
+    /// Reduces the number of keys and clients, and shortens keys and values.
     fn fewer_names(&mut self) {
         for at in 0..self.best.ops.len() {
             self.attempt(|plan| plan.ops[at].key = plan.ops[0].key.clone());
@@ -226,30 +227,31 @@ impl Search<'_> {
         }
     }
 
-    /// Faults end sooner and nodes come back sooner, by halves.
+    /// Repeatedly halves the duration of each fault and the downtime of each node.
     fn shorten(&mut self) {
         for at in 0..self.best.faults.len() {
             while let Some(until) = self.best.faults[at].fault.until() {
                 let begin = self.best.faults[at].at;
                 let half = begin + until.saturating_sub(begin) / 2;
-                let shorten = |plan: &mut Plan| *plan.faults[at].fault.until_mut().expect("it has an end") = half;
+                let shorten =
+                    |plan: &mut Plan| *plan.faults[at].fault.until_mut().expect("the fault has an end time") = half;
                 if half <= begin || !self.attempt(shorten) {
                     break;
                 }
             }
-            // A fault without such a time stays as it is, and that is no change.
+            // A fault without a downtime is left unchanged, which ends the loop.
             while self.attempt(|plan| plan.faults[at].fault.down_mut().into_iter().for_each(|down| *down /= 2)) {}
         }
     }
 
-    /// Leaves out the last node while nobody needs it.
+    /// Removes the last node for as long as the failure does not need it.
     fn drop_nodes(&mut self) {
         loop {
             let best = &self.best;
             let last = best.shape.cluster.nodes;
             let named = best.ops.iter().any(|op| op.via.0 == last)
                 || best.faults.iter().any(|record| record.fault.nodes().iter().any(|node| node.0 == last));
-            // Nodes that join later are numbered after the last founder.
+            // Nodes that join later are numbered after the last bootstrap node, so they prevent its removal.
             let joined = !best.shape.cluster.joins.is_empty();
             if named || joined || last <= u32::from(best.shape.cluster.rf) {
                 return;
@@ -265,7 +267,7 @@ impl Search<'_> {
     }
 }
 
-/// Another key of the same keyspace for one that is long.
+/// Returns a short key in the same keyspace, if the key of operation `at` is long.
 fn short_name(plan: &Plan, at: usize) -> Option<Blob> {
     let key = &plan.ops[at].key.0;
     let keyspaces = plan.shape.cluster.keyspaces.iter().filter(|keyspace| key.starts_with(keyspace.prefix.as_bytes()));
@@ -277,7 +279,7 @@ fn records(plan: &Plan) -> usize {
     plan.ops.len() + plan.faults.len() + plan.directives.len()
 }
 
-/// When the last thing of a plan begins or ends.
+/// Returns the time at which the last operation starts or the last fault starts or ends.
 fn latest(plan: &Plan) -> u64 {
     let ops = plan.ops.iter().map(|op| op.at);
     let faults = plan.faults.iter().map(|record| record.fault.until().unwrap_or(record.at));

@@ -1,7 +1,9 @@
-//! Drawing chains: in some runs of a cluster that decides itself the linearizable keys are kept by chains, and clients compare and set.
+//! Generates chain workloads: in some runs with a Raft configuration log, the linearizable keys use chain replication
+//! and clients run compare-and-set.
 //!
-//! A chain goes on with a single member if it must, and then a single disk holds what was acknowledged. So there are chains only where
-//! no disk is harmed for good, or one and nothing else happens. Their members answer reads alone where clocks run as leases need it.
+//! A chain can shrink to one member, which leaves acknowledged writes on a single disk. Chains are therefore generated
+//! only if no disk is permanently damaged, or if damage to one disk is the only fault. Members serve local reads only
+//! if the clocks are accurate enough for leases.
 
 use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
@@ -10,15 +12,15 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Do, Fault, FaultKind, FaultRecord, Level, Op, Patience, Plan};
 
-/// What costs a disk for good, or makes it lie.
+/// Returns whether a fault permanently damages a disk or makes it lie.
 pub(super) fn is_harm(kind: FaultKind) -> bool {
     kind.harms_disk() || kind == FaultKind::Lying
 }
 
-/// Leases count on clocks of which no two differ by more than 1 % over a span.
+/// The maximum clock drift. Leases assume that no two clocks differ in rate by more than 1%.
 const DRIFT_MAX_PPM: u64 = 5_000;
 
-/// A stream of its own: a seed without chains is what it would be without this file.
+/// Uses its own random stream, so seeds without chains are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::Chains | Scenario::SlowClock => true,
@@ -33,7 +35,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let Some(space) = space else { return };
     let before = std::mem::replace(&mut space.prefix, "cas/".to_owned());
     space.mode = Mode::Chain;
-    // A chain takes in no more than half of what a node has room for, and must be able to take in anything.
+    // A chain may use only half of a node's write budget, and must be able to accept any write.
     plan.shape.patience.waiting_bytes_max = 256 << 20;
     let bends = |kind: FaultKind| matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze);
     let is_true = !plan.faults.iter().any(|record| bends(record.fault.kind()))
@@ -50,7 +52,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         let mut key = [b"cas/", name].concat();
         key.truncate(quorate_core::types::id::Key::BYTES_MAX);
         op.key = Blob(key.into());
-        // Who asks again does so under the name that the write has, wherever it asks.
+        // A retry carries the write's request ID, whichever node it goes to.
         (op.context, op.forged, op.id, op.lasts) = (false, None, op.retry.is_some(), None);
         if every {
             op.level = Level::Keyspace;
@@ -75,7 +77,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => cut_off_two(plan, stream),
         _ => {}
     }
-    // Who was left out for being slow is let in again after a hundred elections.
+    // A member removed for being slow is readmitted after 100 election timeouts.
     let slows = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
     if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(slows)) {
         *within += 110 * plan.shape.patience.election;
@@ -92,7 +94,7 @@ fn is_chained(op: &Op) -> bool {
     op.key.0.starts_with(b"cas/")
 }
 
-/// Many keys of one partition, and whoever joins is brought them one by one: it takes its time until it has all.
+/// Puts many keys in one partition and streams them one at a time, so that a joining member takes long to catch up.
 fn crowd(plan: &mut Plan, stream: &mut Stream) {
     plan.shape.patience.hint_window_bytes = 1;
     let keys = stream.between(8, 24);
@@ -101,12 +103,13 @@ fn crowd(plan: &mut Plan, stream: &mut Stream) {
     }
 }
 
-/// A disk loses rows, and once more after its node has started again and was brought the rest.
+/// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.
 fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
-    // Nobody is left out for slow messages: the last copy must not be the one that loses something.
+    // Use a long timeout, so that no member is removed for slow messages. Otherwise the damaged disk could hold the
+    // last copy.
     let election = plan.shape.patience.election.max(2_000_000);
     let patience = &mut plan.shape.patience;
-    // Such a run lasts for minutes: at the pace of a short one it would be a million probes, and nothing else.
+    // Such a run lasts minutes. With the intervals of a short run it would consist of a million probes and little else.
     let slower = election / patience.election;
     (patience.election, patience.probe) = (election, (patience.probe * slower).min(election / 2));
     patience.repair = (patience.repair * slower).min(election / 2);
@@ -122,7 +125,7 @@ fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
         plan.faults.push(FaultRecord { at, fault });
         at += 30 * election;
     }
-    // Some ask while that goes on.
+    // Move some operations into that period.
     for op in &mut plan.ops {
         if stream.one_in(2) {
             op.at = stream.between(op.at, at.max(op.at));
@@ -132,7 +135,7 @@ fn lose_rows(plan: &mut Plan, stream: &mut Stream) {
     put_in_order(plan);
 }
 
-/// A disk takes so long for what clients write that its node is left out, though it answers as ever.
+/// Makes one disk so slow that its node is removed from the chain, although it still answers messages.
 fn hold_up(plan: &mut Plan, stream: &mut Stream) {
     let election = plan.shape.patience.election;
     let n = NodeId(stream.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
@@ -144,14 +147,15 @@ fn hold_up(plan: &mut Plan, stream: &mut Stream) {
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until);
 }
 
-/// The clock of the last node goes at half the pace.
+/// Makes one node's clock run at half speed.
 fn slow_down(plan: &mut Plan, stream: &mut Stream) {
     plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
     let slow = stream.below(u64::from(plan.shape.cluster.nodes)) as usize;
     plan.shape.clocks[slow].drift_ppm = -500_000;
 }
 
-/// Nobody has a lease, and whoever is cut off still hears one other, who knows no more than he does.
+/// Disables leases and partitions two nodes together, so that the isolated node still reaches one peer that is equally
+/// out of date.
 fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
     plan.faults.clear();
     ask_while_cut(plan, stream, true);
@@ -161,7 +165,7 @@ fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
             a.push(b.remove(stream.below(b.len() as u64) as usize));
         }
     }
-    // It takes longer to leave out two.
+    // Removing two members takes longer.
     let election = plan.shape.patience.election;
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
         op.at += stream.below(2 * election);
@@ -169,8 +173,8 @@ fn cut_off_two(plan: &mut Plan, stream: &mut Stream) {
     put_in_order(plan);
 }
 
-/// Now and then a node is cut off, from everybody or from one other alone, and is asked at the moments when the others may have gone on
-/// without it. If a clock is slow, it is that of this node.
+/// Repeatedly partitions one node from all others, or from just one, and sends it reads when the others may have moved
+/// on without it. If one node has a slow clock, that node is chosen.
 fn ask_while_cut(plan: &mut Plan, stream: &mut Stream, from_all: bool) {
     let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
     plan.shape.patience.lease = election * 5 / 6;
@@ -185,7 +189,7 @@ fn ask_while_cut(plan: &mut Plan, stream: &mut Stream, from_all: bool) {
             let fault = Fault::Partition { a: vec![asked], b, until: at + 4 * election };
             plan.faults.push(FaultRecord { at, fault });
         }
-        // Whoever reads before the cut has a lease there.
+        // A read before the partition makes the node acquire a lease.
         let (what, via, from, to) = match number % 4 {
             0 => (Do::Get, asked, at - election / 2, at),
             1 => (Do::Put, others[number % others.len()], at + election / 2, at + election),

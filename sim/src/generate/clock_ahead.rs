@@ -1,5 +1,7 @@
-//! Drawing runs in which all walls are far ahead for a while, and right again afterwards: what was written meanwhile hides what is
-//! written later, unless whoever writes finds that out. Swarm seldom bends so many clocks alike for as long as it takes to trust them.
+//! Generates runs in which all wall clocks jump far ahead and are later corrected.
+//!
+//! Writes from that period hide later writes unless the coordinator detects them. Swarm testing rarely moves enough
+//! clocks together, for long enough, that they become trusted.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
@@ -8,7 +10,7 @@ use quorate_traces::{ClockPlan, Fault, FaultKind, FaultRecord, Plan};
 
 const SECOND: u64 = 1_000_000;
 
-/// A stream of its own: any other seed is what it would be without this file.
+/// Uses its own random stream, so other seeds are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let shape = &mut plan.shape;
     let is_plain = shape.service.is_none() && shape.patience.election == 0 && shape.patience.probe == 0;

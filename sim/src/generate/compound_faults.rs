@@ -1,5 +1,5 @@
-//! Drawing what seldom comes together by itself: records longer than a sector, a disk that fails one way after the other while its
-//! node is asked, and rot where a log ends.
+//! Generates combinations that rarely occur by chance: records longer than a sector, a series of faults on one disk
+//! under load, and bit rot at the end of the WAL.
 
 use super::DrawOptions;
 use crate::rng::Stream;
@@ -7,12 +7,12 @@ use quorate_core::types::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 
-/// Values of every size up to the longest: what is written of one can be half of it.
+/// Pads values to random lengths up to the maximum, so that a torn write can split one.
 pub(super) fn draw_lengths(plan: &mut Plan, stream: &mut Stream) {
     if !stream.one_in(4) {
         return;
     }
-    // Beside a long key and its notes it has to fit a record of the log.
+    // The value must fit in one WAL record together with a long key and its hints.
     let room = u64::from(plan.shape.disk.batch_bytes_max) / 16;
     let most = u64::from(plan.shape.patience.value_bytes_max).min(room);
     for value in plan.ops.iter_mut().filter_map(|op| op.value.as_mut()) {
@@ -25,7 +25,8 @@ pub(super) fn draw_lengths(plan: &mut Plan, stream: &mut Stream) {
     }
 }
 
-/// A disk gets slow, fails a write or a sync, and its process dies of it; it comes back, and dies again before long.
+/// Adds a series of faults on one node: its disk slows down, a failed write or sync kills the process, and soon after
+/// the restart it crashes again.
 pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let kinds = [FaultKind::SlowDisk, FaultKind::SyncFails, FaultKind::WriteFails, FaultKind::Crash];
     if !stream.one_in(6) || !kinds.iter().all(|kind| options.allows(*kind)) || plan.ops.is_empty() {
@@ -55,10 +56,13 @@ pub(super) fn draw_chain(options: &DrawOptions, plan: &mut Plan, stream: &mut St
     plan.faults.sort_by_key(|record| record.at);
 }
 
-/// Rot is found by the next start, unless the log has given up what it took: so the process dies of it at once. And it may take the
-/// newest batch, which then looks torn. Only the mark behind it tells the difference; where that rots as well, only peers can.
+/// Makes planned bit rot hit the WAL while it matters.
+///
+/// The next start detects rot only if the WAL still needs the damaged part, so the process may be crashed immediately.
+/// The rot may also hit the newest batch, which then looks like a torn tail. Only the commit marker after it
+/// distinguishes the two; if that is corrupted too, only peers can detect the loss.
 pub(super) fn draw_rotten_end(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
-    // A node that is harmed anyway, so that no more copies are lost than the plan allows.
+    // Use a node that is damaged anyway, to stay within the plan's fault budget.
     let planned = plan.faults.iter_mut().find_map(|record| match &mut record.fault {
         Fault::Rot { n, down, .. } => Some((record.at, *n, down)),
         _ => None,
@@ -66,7 +70,8 @@ pub(super) fn draw_rotten_end(options: &DrawOptions, plan: &mut Plan, stream: &m
     let Some((at, n, planned_down)) = planned.filter(|_| options.allows(FaultKind::Crash)) else { return };
     let down = Some(stream.decades(100, 100_000));
     let way = stream.below(6);
-    // Sectors are counted back from the mark. The first 384 bits are a header; a short record stands within the next 640.
+    // Sectors are counted back from the commit marker. The first 384 bits are a header, and a short record lies within
+    // the next 640.
     let mut rot = |back: u64, bits: u64, down: Option<u64>| {
         let fault = Fault::Rot { n, sector: Fault::FROM_THE_NEWEST + back, bit: stream.below(bits) as u32, down };
         FaultRecord { at: (at + back).min(plan.shape.phases.heal_at), fault }

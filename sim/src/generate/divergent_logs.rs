@@ -1,7 +1,8 @@
-//! Drawing runs in which voters end up with different logs and terms, and then a bare majority of them has to go on.
+//! Generates runs in which voters end up with divergent logs and terms, and a bare majority must then make progress.
 //!
-//! Once everything is healed some voter is always fit to lead. What keeps two voters from electing each other shows only while the third
-//! stays away (etcd#8501), and a snapshot meets entries that were never decided only where leaders have come and gone in vain.
+//! Once everything has healed, some voter can always be elected. Bugs that prevent two voters from electing each other
+//! appear only while the third stays down (etcd#8501), and a snapshot conflicts with uncommitted entries only after
+//! several leaders have failed to commit.
 
 use super::{DrawOptions, Scenario};
 use crate::oracle::election::ELECTED_WITHIN;
@@ -9,12 +10,12 @@ use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 
-/// The shortest time that a voter waits for its leader, in microseconds.
+/// The minimum election timeout, in microseconds.
 const ELECTION: u64 = 40_000;
 
 const FAULTS: [FaultKind; 4] = [FaultKind::Filter, FaultKind::LeaderCut, FaultKind::Partition, FaultKind::Crash];
 
-/// A stream of its own: any other seed is what it would be without this file.
+/// Uses its own random stream, so other seeds are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     if options.allows(FaultKind::Crash) && plan.shape.service.as_ref().is_some_and(|service| service.proposes) {
         short_reigns(options, plan, stream);
@@ -38,15 +39,16 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         true => (ELECTION / 4, split_terms(all[0], stream)),
         false => (0, left_behind(all, stream)),
     };
-    let service = shape.service.as_mut().expect("elections have one");
+    let service = shape.service.as_mut().expect("the elections scenario has a configuration service");
     (service.at, service.chores, service.leaves) = (service.at.min(end), chores, 0);
-    // Clients ask while this goes on: behind it there would be nothing but heartbeats.
+    // Fit the client operations into this period. After it there would be nothing but heartbeats.
     let before = std::mem::replace(&mut shape.phases.heal_at, end).max(1);
     plan.ops.iter_mut().for_each(|op| op.at = op.at.min(before) * end / before);
     plan.faults = faults;
 }
 
-/// Some voters die right after a promise: in the first election, or in one that a fault of the leader brings about.
+/// Crashes some voters right after they vote or acknowledge entries, in the first election or in one caused by a leader
+/// fault.
 fn voters_crash(plan: &mut Plan, stream: &mut Stream) {
     let is_of_leader =
         |record: &&FaultRecord| matches!(record.fault.kind(), FaultKind::LeaderCut | FaultKind::LeaderCrash);
@@ -59,8 +61,8 @@ fn voters_crash(plan: &mut Plan, stream: &mut Stream) {
     plan.faults.sort_by_key(|record| record.at);
 }
 
-/// Seven voters whose leaders write a few entries each, reach a minority with them, and are followed by others who write over them,
-/// while two slow disks are still at the first ones.
+/// With seven voters, makes each leader replicate a few entries to a minority before the next leader overwrites them,
+/// while two slow disks are still writing the first ones.
 fn short_reigns(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let may =
         [FaultKind::Partition, FaultKind::SlowDisk, FaultKind::LeaderCut].into_iter().all(|kind| options.allows(kind));
@@ -76,7 +78,7 @@ fn short_reigns(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
         slow.map(|n| FaultRecord { at: 4 * election, fault: Fault::SlowDisk { n, by: election, until: end } }).into();
     let mut at = 4 * election;
     while at < end {
-        // Those with the slow disks hear both sides.
+        // The nodes with slow disks can reach both sides.
         stream.shuffle(&mut others);
         let until = (at + stream.between(2 * election, 4 * election)).min(end);
         plan.faults.push(FaultRecord {
@@ -88,7 +90,8 @@ fn short_reigns(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     }
 }
 
-/// A leader is cut off with an entry of its own; the others elect one whose entries reach nobody; then one of the three dies.
+/// Partitions a leader with an unreplicated entry. The others elect a leader whose entries are all dropped, and then
+/// one of the three nodes crashes.
 fn split_terms(dies: NodeId, stream: &mut Stream) -> (Vec<FaultRecord>, u64) {
     let at = stream.between(5 * ELECTION, 8 * ELECTION);
     let (until, down) = (at + stream.between(2 * ELECTION, 4 * ELECTION), (ELECTED_WITHIN + 1) * ELECTION);
@@ -96,12 +99,13 @@ fn split_terms(dies: NodeId, stream: &mut Stream) -> (Vec<FaultRecord>, u64) {
     (vec![no_entries(at, until), cut, crash(dies, until, down)], until + down)
 }
 
-/// Leaders write what reaches nobody. Then two decide without the third, and start again: they keep no entries to bring it.
+/// Drops all entries for a while. Then two voters commit without the third and restart, so they have no log entries
+/// left to send it.
 fn left_behind([away, others @ ..]: [NodeId; 3], stream: &mut Stream) -> (Vec<FaultRecord>, u64) {
     let at = stream.between(10 * ELECTION, 30 * ELECTION);
     let (restart, until) = (at + 4 * ELECTION, at + stream.between(4 * ELECTION, 6 * ELECTION));
     let cut = FaultRecord { at, fault: Fault::Partition { a: vec![away], b: others.to_vec(), until } };
-    // Who alone hears both others wins every election after his first.
+    // The only node that reaches both others wins every election after its first.
     let bridge =
         FaultRecord { at: 2 * ELECTION, fault: Fault::Partition { a: vec![others[0]], b: vec![others[1]], until: at } };
     let mut faults = vec![no_entries(1, at), bridge, cut];

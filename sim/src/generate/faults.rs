@@ -1,4 +1,4 @@
-//! Drawing what goes wrong: which kinds, how much of each, and when.
+//! Generates the fault schedule: which kinds of fault occur, how many of each, and when.
 
 use super::topology::Drawn;
 use super::{DrawOptions, Scenario};
@@ -11,12 +11,12 @@ use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 const SECOND: u64 = 1_000_000;
 const MILLION: u64 = 1_000_000;
 
-/// Who may be hit, and when.
+/// The nodes and times that faults may target.
 struct Field {
     nodes: Vec<NodeId>,
-    /// Nodes whose disks may be harmed for good.
+    /// The nodes whose disks may be permanently damaged.
     victims: Vec<NodeId>,
-    /// Times at which things go wrong together; empty if they come one by one.
+    /// The times of fault bursts. Empty if faults occur independently.
     storms: Vec<u64>,
     from: u64,
     to: u64,
@@ -24,14 +24,14 @@ struct Field {
     request: u64,
     racks: u32,
     regions: u32,
-    /// The key of the first operation, which is often the hot one.
+    /// The key of the first operation, which is often the hot key.
     key: Option<Blob>,
 }
 
 pub(super) fn draw(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream: &mut Stream) {
     let mut field = field(options, drawn, stream);
     field.key = plan.ops.first().map(|op| op.key.clone());
-    // Few kinds often, many kinds seldom, now and then none at all.
+    // Usually enable a few fault kinds, rarely many, and sometimes none.
     let odds = stream.pick(&[0, 3, 5, 8, 12]);
     for &kind in FaultKind::ALL {
         let (on, count) = (stream.below(20) < odds, stream.decades(1, 5));
@@ -41,7 +41,7 @@ pub(super) fn draw(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream
             Scenario::Elections => {
                 matches!(kind, FaultKind::LeaderCut | FaultKind::LeaderCrash | FaultKind::Partition) && stream.one_in(2)
             }
-            // Disks that deceive are the point of such a run.
+            // A run in which disks may lie should always include such faults.
             _ => drawn.may_lie && is_deceitful,
         };
         if !options.allows(kind) || !(on || forced) {
@@ -70,8 +70,8 @@ pub(super) fn draw(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream
     plan.faults.sort_by_key(|record| record.at);
 }
 
-/// Answers to a life that is over: many clients ask a node that loses its disk and is let in again, and what the old life
-/// was answered comes once more while the new one asks.
+/// Generates replies to an earlier incarnation. Many clients use a node that is wiped and readmitted, and the replies
+/// to its old incarnation are delivered again while the new one has requests in flight.
 fn old_life(options: &DrawOptions, drawn: &Drawn, field: &Field, plan: &mut Plan, stream: &mut Stream) {
     let Some(n) = field.victim(stream) else { return };
     if !options.allows(FaultKind::Wipe) || !options.allows(FaultKind::Replay) {
@@ -85,8 +85,9 @@ fn old_life(options: &DrawOptions, drawn: &Drawn, field: &Field, plan: &mut Plan
     plan.ops.iter_mut().filter(|_| !stream.one_in(4)).for_each(|op| op.via = n);
 }
 
-/// Moves that cannot end: no record that is brought arrives, while all other words do. One node is cut off before they begin, so that
-/// sources hold different things, and one hears late from then on, so that what is written meanwhile has to wait for it.
+/// Generates moves that cannot finish: all record transfers are dropped, but other messages arrive. One node is
+/// partitioned before the moves start, so that the sources differ. Another then receives messages late, so that
+/// concurrent writes must wait for it.
 fn stalled_moves(options: &DrawOptions, field: &Field, plan: &mut Plan, stream: &mut Stream) {
     let kinds = [FaultKind::Filter, FaultKind::Partition, FaultKind::SlowLink];
     let is_allowed = kinds.iter().all(|kind| options.allows(*kind)) && field.nodes.len() > 1;
@@ -106,9 +107,9 @@ fn stalled_moves(options: &DrawOptions, field: &Field, plan: &mut Plan, stream: 
     (0..).zip(&mut plan.ops).for_each(|(number, op)| op.at = cut_at + (until - cut_at) * number / count);
 }
 
-/// Answers to a question that has begun anew since: a node is cut off, misses what is written, and from the moment on at
-/// which the homes change it hears late. What a new home said before it was given what it lacked reaches that node when
-/// the new homes are the homes. Nothing else goes wrong: it takes all of this in this order.
+/// Generates replies to a phase that has since restarted. A node is partitioned and misses writes, then receives
+/// messages late from the moment the replica set changes. A reply that a new replica sent before it was filled reaches
+/// that node after the move has completed. There are no other faults: the case needs exactly these, in this order.
 fn late_answers(options: &DrawOptions, drawn: &Drawn, field: &Field, plan: &mut Plan, stream: &mut Stream) {
     let Some(service) = &mut plan.shape.service else { return };
     if !options.allows(FaultKind::SlowLink) || !options.allows(FaultKind::Partition) {
@@ -116,11 +117,11 @@ fn late_answers(options: &DrawOptions, drawn: &Drawn, field: &Field, plan: &mut 
     }
     let late = field.node(stream);
     let others: Vec<NodeId> = (1..=drawn.shape.cluster.machines()).map(NodeId).filter(|&node| node != late).collect();
-    // All know of the change before anything is copied, and whoever asks waits until it is complete.
+    // All nodes learn of the change before any data is copied, and requests wait until the move is complete.
     service.told_after.iter_mut().for_each(|after| *after = stream.decades(100, 4_000));
     let request = field.request.max(SECOND);
     let wait = request / 2;
-    // Somebody has just asked, and much was written before.
+    // Make the change just after a request, with many writes before it.
     let asked = plan.ops.len() / 2 + stream.below(plan.ops.len().div_ceil(2) as u64) as usize;
     let change = plan.ops.get(asked).map_or(service.at, |op| op.at) + stream.below(wait / 2) + 1;
     let until = field.to.max(change + 2 * request);
@@ -144,12 +145,12 @@ fn field(options: &DrawOptions, drawn: &Drawn, stream: &mut Stream) -> Field {
     let nodes: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
     let copies = cluster.keyspaces.iter().map(|keyspace| keyspace.n).min().unwrap_or(1);
     let minority = (copies.saturating_sub(1) / 2) as usize;
-    // A cluster whose every disk was wiped is a new cluster: somebody must remember the old one.
+    // At least one disk must survive: a cluster whose disks were all wiped is a new cluster.
     let most = if options.scenario == Scenario::Unlimited { nodes.len() - 1 } else { minority };
     let mut victims = nodes.clone();
     stream.shuffle(&mut victims);
     victims.truncate(stream.below(most as u64 + 1).max(u64::from(most > 0)) as usize);
-    // Now and then before the cluster stands.
+    // Sometimes faults start before bootstrap has finished.
     let from = if stream.one_in(8) { 1 } else { drawn.work_from };
     let to = drawn.shape.phases.heal_at;
     let storms = match stream.one_in(2) {
@@ -186,7 +187,7 @@ impl Field {
         (!self.victims.is_empty()).then(|| stream.pick(&self.victims))
     }
 
-    /// Two sides, each with somebody; now and then somebody sees both.
+    /// Splits the nodes into two non-empty sides. Sometimes one node is left out and can reach both.
     fn sides(&self, stream: &mut Stream) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
         if self.nodes.len() < 2 {
             return None;
@@ -243,10 +244,10 @@ fn fault(kind: FaultKind, at: u64, field: &Field, drawn: &Drawn, stream: &mut St
         FaultKind::DiskFull => Fault::DiskFull { n, until },
         FaultKind::SlowDisk => Fault::SlowDisk { n, by: stream.decades(100, SECOND), until },
         FaultKind::Rot => {
-            // What was written last is what is still needed of a log.
+            // Often target the newest sectors, which are the part of the WAL that is still needed.
             let (from, reach) = if stream.one_in(2) { (Fault::FROM_THE_NEWEST, 32) } else { (0, MILLION) };
             let sector = from + stream.decades(1, reach) - 1;
-            // The header of a batch stands at the beginning of a sector, and a short record right behind it.
+            // A batch header is at the start of a sector, and a short record follows it directly.
             let bits = stream.pick(&[512, 1_024, 4_096]);
             Fault::Rot { n: field.victim(stream)?, sector, bit: stream.below(bits) as u32, down: None }
         }
@@ -300,12 +301,13 @@ fn fault(kind: FaultKind, at: u64, field: &Field, drawn: &Drawn, stream: &mut St
             let left = stream.below(MILLION) as u32;
             Fault::Truncate { n: field.victim(stream)?, file: stream.below(64), left, down }
         }
-        // Drawn with the clocks and the operations.
+        // These are generated with the clocks and the operations.
         FaultKind::ClockSkew | FaultKind::ClientGone | FaultKind::ClientRetry | FaultKind::ClientForged => return None,
     })
 }
 
-/// Clocks that are set together agree, so that nobody doubts them; and somebody mends them together.
+/// Extends a clock step to a majority of nodes, which then agree and trust each other, and later corrects them all at
+/// once.
 fn together(fault: &Fault, at: u64, field: &Field, stream: &mut Stream) -> Vec<FaultRecord> {
     let Fault::ClockStep { n, by } = *fault else { return Vec::new() };
     let mut others: Vec<NodeId> = field.nodes.iter().copied().filter(|other| *other != n).collect();
@@ -318,7 +320,7 @@ fn together(fault: &Fault, at: u64, field: &Field, stream: &mut Stream) -> Vec<F
     steps.chain(back).collect()
 }
 
-/// A disk that was damaged, or put back, is read more than once: what the first start makes of it, the second finds.
+/// Adds two crashes after a disk is damaged or rolled back, so that the second recovery sees what the first one left.
 fn again(fault: &Fault, at: u64, field: &Field, stream: &mut Stream) -> Vec<FaultRecord> {
     let (Fault::Rot { n, .. }
     | Fault::TreeRot { n, .. }
@@ -328,7 +330,7 @@ fn again(fault: &Fault, at: u64, field: &Field, stream: &mut Stream) -> Vec<Faul
         return Vec::new();
     };
     let mut crash = |at: u64| {
-        // Soon, while what is damaged is still needed, or at any time.
+        // Crash either soon, while the damaged data is still needed, or at any time.
         let latest = if stream.one_in(2) { at + 20 * field.trip } else { field.to };
         let later = stream.between(at, latest.max(at));
         let (disk, down) = (disk_fate(stream), stream.decades(100, SECOND / 10));

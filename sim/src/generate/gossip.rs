@@ -1,4 +1,5 @@
-//! Drawing runs in which members are away one at a time, with quiet between: of these it can be said who must miss whom, and when.
+//! Generates runs in which members fail one at a time, with quiet periods in between, so that the oracle knows which
+//! failures must be detected and when.
 
 use super::{DrawOptions, Scenario};
 use crate::oracle::detection::{PAUSE_MAX, RECOVERED, SHAKEN, missed_within};
@@ -6,13 +7,13 @@ use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 
-/// Between two questions of a member, in microseconds.
+/// The probe period, in microseconds.
 const PERIOD: u64 = 20_000;
 
 pub(super) const FAULTS: [FaultKind; 4] =
     [FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Pause, FaultKind::Crash];
 
-/// A stream of its own: any other seed is what it would be without this file.
+/// Uses its own random stream, so other seeds are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::Gossip => true,
@@ -33,7 +34,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let mut all: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
     let (point, disk) = (CrashPoint::Now, DiskFate::AnySubset);
     let mut faults = Vec::new();
-    // First something that makes members give each other up, and doubt themselves.
+    // First, a fault that makes members declare each other dead and worsens their local health.
     stream.shuffle(&mut all);
     let (mut at, span) = (stream.between(10, 20) * PERIOD, stream.between(20, 120) * PERIOD);
     let (a, b) = all.split_at(stream.between(1, u64::from(nodes) / 2) as usize);
@@ -44,15 +45,15 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     };
     faults.push(FaultRecord { at, fault });
     at += span + RECOVERED * PERIOD;
-    // Then something for which nobody may be given up.
+    // Then a minor fault, for which no member may be declared dead.
     stream.shuffle(&mut all);
     let fault = match stream.one_in(2) {
         true => Fault::Pause { n: all[0], until: at + PAUSE_MAX * PERIOD },
         false => Fault::Partition { a: vec![all[0]], b: vec![all[1]], until: at + 20 * PERIOD },
     };
-    let next = fault.until().expect("both end") + SHAKEN * PERIOD;
+    let next = fault.until().expect("both faults have an end time") + SHAKEN * PERIOD;
     faults.push(FaultRecord { at, fault });
-    // And a death.
+    // Finally, a crash.
     let down = (missed_within(nodes) + 11) * PERIOD;
     faults.push(FaultRecord { at: next, fault: Fault::Crash { n: stream.pick(&all), point, disk, down } });
     shape.phases.heal_at = shape.phases.heal_at.max(next + down);

@@ -1,4 +1,5 @@
-//! Drawing who may stand in for homes, how much nodes may keep for them, and how much may be on its way to one of them.
+//! Generates hinted handoff settings (sloppy quorums, hint limits and replay windows) and the partitions that exercise
+//! them.
 
 use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
@@ -8,7 +9,8 @@ use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 const MS: u64 = 1_000;
 
-/// Runs are short: in some there is room for a few records, for one note for each home, or for none, and in some homes are away for too long soon.
+/// Chooses the hint settings. Runs are short, so some get a limit that fits only a few records, one hint per replica or
+/// nothing, and some get a very short maximum hint age.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let patience = &mut plan.shape.patience;
     patience.hint_bytes_max = stream.pick(&[64 << 20, 64 << 20, 64 << 20, 64 << 20, 1_000, 200, 100, 0]);
@@ -37,8 +39,8 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     }
 }
 
-/// Times at which homes are away: cut off, and back, and cut off again, long enough each time that everybody notices. Most
-/// operations come meanwhile, for the first key.
+/// Chooses the intervals in which replicas are partitioned away, each long enough for all nodes to notice. Moves most
+/// operations into those intervals and onto the first key.
 pub(super) fn gather(plan: &mut Plan, stream: &mut Stream) -> Vec<(u64, u64)> {
     let Some(first) = plan.ops.first().cloned() else { return Vec::new() };
     let (times, mut at) = (stream.between(2, 4), first.at + stream.below(100 * MS));
@@ -52,7 +54,7 @@ pub(super) fn gather(plan: &mut Plan, stream: &mut Stream) -> Vec<(u64, u64)> {
         let (from, to) = stream.pick(&cuts);
         op.at = match stream.below(3) {
             0 => stream.between(first.at, at),
-            // Homes come back while they are asked: they answer beside those who have stood in for them.
+            // Replicas return during the request, and reply alongside their fallbacks.
             1 => stream.between(to, to + 60 * MS),
             _ => stream.between(from + 400 * MS, to),
         };
@@ -65,7 +67,7 @@ pub(super) fn gather(plan: &mut Plan, stream: &mut Stream) -> Vec<(u64, u64)> {
     cuts
 }
 
-/// Cuts the homes of the key off that most operations ask for.
+/// Partitions the replicas of the most frequently used key during `intervals`.
 pub(super) fn cut(plan: &mut Plan, cuts: Vec<(u64, u64)>) {
     let mut asked = std::collections::BTreeMap::new();
     plan.ops.iter().for_each(|op| *asked.entry(&op.key).or_insert(0u32) += 1);
@@ -75,7 +77,8 @@ pub(super) fn cut(plan: &mut Plan, cuts: Vec<(u64, u64)>) {
     plan.faults.sort_by_key(|record| record.at);
 }
 
-/// Now and then nothing goes wrong but this: a home is away, and the disks of the others run full between a write and the note of it.
+/// Occasionally replaces all faults with this case: one replica is unreachable, and the other disks fill up between a
+/// write and its hint.
 pub(super) fn fill_disks(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let shape = &mut plan.shape;
     let is_plain = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes == 3;
@@ -85,7 +88,7 @@ pub(super) fn fill_disks(options: &DrawOptions, plan: &mut Plan, stream: &mut St
         return;
     }
     let until = last.at + 2 * shape.patience.request;
-    // A node learns that its disk is full when it flushes.
+    // A node notices a full disk when it flushes.
     (shape.disk.flush_after_batches, shape.patience.repair) = (1, 0);
     shape.phases.heal_at = shape.phases.heal_at.max(until);
     let (away, others) = (NodeId(3), [NodeId(1), NodeId(2)]);

@@ -1,16 +1,17 @@
-//! Drawing what a short run would never meet: counters that have come far, and a cluster that nobody reads any more.
+//! Generates conditions that a short run would otherwise never reach: very large counters, and a final phase with few
+//! or no reads.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
 use quorate_traces::{LastReads, Latency, Plan, Scheduler, Shape};
 
-/// A stream of its own: a seed without any of it is what it would be without this file.
+/// Uses its own random stream, so seeds without these features are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     if stream.one_in(6) {
         plan.shape.counters_from = near_a_limit(stream, 100);
     }
     let last_reads = stream.pick(&[LastReads::OneNode, LastReads::Nobody]);
-    // Who fails on purpose does so in his own way, and what a new home lacks it is told by reads.
+    // Keep the default final reads if the scenario must fail in a specific way, or if new replicas are filled by reads.
     let is_usual = options.scenario == Scenario::UnsafeQuorum || plan.shape.service.is_some();
     if stream.one_in(4) && !is_usual {
         plan.shape.phases.last_reads = last_reads;
@@ -19,18 +20,19 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         }
     }
     if stream.one_in(6) && plan.shape.service.as_ref().is_none_or(|service| service.proposes) {
-        // A run has few elections.
+        // Start close to the limit, because a run has few elections.
         plan.shape.epochs_from = near_a_limit(stream, 10);
     }
 }
 
-/// A little below the numbers at which one more byte, or one more bit than a careless type has, is needed.
+/// Returns a number just below a power of two at which an encoding needs another byte, or a narrow integer type
+/// overflows.
 fn near_a_limit(stream: &mut Stream, within: u64) -> u64 {
     let bits = stream.pick(&[8, 16, 16, 32, 32, 48, 63]);
     (1 << bits) - stream.decades(1, within)
 }
 
-/// Homes do not compare themselves, and all of them answer a read in time.
+/// Leaves repair to reads: disables anti-entropy and makes every replica answer in time.
 fn leave_it_to_reads(shape: &mut Shape) {
     let net = &mut shape.net;
     net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 500) };

@@ -1,14 +1,17 @@
-//! Drawing plans: what each seed switches on.
+//! Plan generation: turns a seed into a cluster, a workload and a fault schedule.
 //!
-//! *Swarm*: a seed that has a little of everything finds little. So each seed first draws which kinds of trouble exist in
-//! it at all, and how much of each over decades; then node count, copies, quorums, patience, latencies, scheduler, key
-//! skew and the repetition of values; then a schedule of operations and faults with explicit times. Faults often come in
-//! storms, with quiet before and after, since correlated trouble is what breaks things.
+//! *Swarm testing.* A run that has a little of everything finds few bugs. Each seed therefore first chooses which fault
+//! kinds are enabled at all, and their rates on a logarithmic scale. It then chooses the node count, replication
+//! factor, quorums, timeouts, latencies, scheduler, key skew and how often values repeat. Last comes a schedule of
+//! operations and faults with explicit times. Faults often come in bursts between quiet periods, because correlated
+//! faults are the most likely to expose bugs.
 //!
-//! *Budget*: in a run that must stay live, disks are harmed for good only on a minority of every partition's homes; all
-//! other trouble ends when the run is healed. Disks that lie, and are believed, excuse what leans on them from then on.
+//! *Fault budget.* In a run that must stay live, permanent disk damage is limited to a minority of each partition's
+//! replicas, and all other faults end when the run heals. Once a node has trusted a lying disk, the properties that
+//! depend on that disk are no longer required.
 //!
-//! The vocabulary of plans is [`quorate_traces::Plan`]: a plan outlives the generator that drew it.
+//! The plan format is [`quorate_traces::Plan`]. It is independent of the generator, so a saved plan stays valid when
+//! the generator changes.
 
 mod chains;
 mod clock_ahead;
@@ -32,44 +35,45 @@ mod workload;
 use crate::rng::{Purpose, Stream};
 use quorate_traces::{FaultKind, Plan};
 
-/// What kind of run is drawn.
+/// The kind of run to generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Scenario {
-    /// Everything, by swarm.
+    /// Swarm testing over all features and faults.
     #[default]
     Default,
-    /// R=1 and W=1 where linearizability is demanded: must fail.
+    /// R=1 and W=1 on keys that must be linearizable. Expected to fail.
     UnsafeQuorum,
-    /// No faults at all.
+    /// No faults.
     Quiet,
-    /// The network alone misbehaves.
+    /// Network faults only.
     Network,
-    /// Crashes and disks alone.
+    /// Crashes and disk faults only.
     Disk,
-    /// One true clock for all: then even stamps from clocks are in the order of time, across every crash.
+    /// All nodes share one exact clock, so timestamps must follow real-time order, even across crashes.
     OneClock,
-    /// More harm than any promise covers: safety alone is judged.
+    /// Faults beyond the fault budget. Only safety properties are checked.
     Unlimited,
-    /// One home of every partition is replaced under load and faults, and wiped nodes are let in again.
+    /// One replica of every partition is replaced under load and faults, and wiped nodes are readmitted.
     ReplaceHome,
-    /// Keys of siblings alone, with every kind of fault.
+    /// Only keys with siblings, under every kind of fault.
     Siblings,
-    /// The homes of a key are cut off again and again, and others stand in for them.
+    /// A key's replicas are repeatedly partitioned away, so fallback replicas take its writes.
     Hints,
-    /// The cluster falls apart into two sides, and each serves whom it can.
+    /// The network splits into two sides, each of which serves the requests it can.
     CutOff,
-    /// Members are away one at a time, and the others have to find that out in time.
+    /// Members fail one at a time, and the others must detect each failure within the detection bound.
     Gossip,
-    /// Whoever leads the configuration log is cut off, stopped or killed, and there is always something to decide.
+    /// The Raft leader is repeatedly partitioned, paused or killed while there are changes to commit.
     Elections,
-    /// Keys that chains keep, which lose their members and get them back.
+    /// Chain-replicated keys whose chains lose members and regain them.
     Chains,
-    /// The same where the clock of one member runs far slower than its lease allows: must fail, but for members who ask.
+    /// Like `Chains`, but one member's clock runs far slower than leases tolerate. Expected to fail unless leases are
+    /// off.
     SlowClock,
 }
 
 impl Scenario {
-    /// All of them.
+    /// Every scenario.
     pub const ALL: [Self; 15] = [
         Self::Default,
         Self::UnsafeQuorum,
@@ -88,7 +92,7 @@ impl Scenario {
         Self::SlowClock,
     ];
 
-    /// The name used on the command line and in traces.
+    /// Returns the name used on the command line and in traces.
     pub fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -109,35 +113,35 @@ impl Scenario {
         }
     }
 
-    /// One line for a list.
+    /// Returns a one-line description for listings.
     pub fn about(self) -> &'static str {
         match self {
-            Self::Default => "3 to 7 nodes, keyspaces of every mode, every kind of fault by swarm",
-            Self::UnsafeQuorum => "R=1 W=1 where linearizability is demanded: fails on purpose",
+            Self::Default => "3 to 7 nodes, keyspaces of every mode, a random subset of all fault kinds",
+            Self::UnsafeQuorum => "R=1 W=1 on keys that must be linearizable; fails on purpose",
             Self::Quiet => "no faults",
-            Self::Network => "loss, duplication, replay, cuts and slowness; nothing crashes",
-            Self::Disk => "crashes at every point, torn and failing disks, wiped disks",
-            Self::OneClock => "one true clock for all nodes: lww quorums must be linearizable, whatever crashes",
-            Self::Unlimited => "more harm than any promise covers; safety alone is judged",
-            Self::ReplaceHome => "one home of every partition is replaced under load and faults; wiped nodes come back",
-            Self::Siblings => "writers that do not know of each other: no value goes before somebody who has seen it",
-            Self::Hints => {
-                "homes are cut off again and again; others stand in for them, and what was missed is brought"
+            Self::Network => "message loss, duplication, replay, partitions and delays; no crashes",
+            Self::Disk => "crashes at any point; torn writes, failing disks and wiped disks",
+            Self::OneClock => "one exact clock for all nodes: lww quorums must be linearizable despite crashes",
+            Self::Unlimited => "more faults than the guarantees tolerate; only safety is checked",
+            Self::ReplaceHome => "replaces one replica of every partition under load and faults; wiped nodes rejoin",
+            Self::Siblings => "concurrent writers: a value disappears only when a write that saw it replaces it",
+            Self::Hints => "replicas are partitioned repeatedly; fallbacks take their writes, and hints are replayed",
+            Self::CutOff => "the network splits in two; each side serves what it can within one second",
+            Self::Gossip => "members are partitioned, paused or killed: timely detection, no false positives",
+            Self::Elections => "3 to 7 Raft voters repeatedly lose their leader while committing changes",
+            Self::Chains => "replication chains lose and regain members while clients run compare-and-set",
+            Self::SlowClock => {
+                "a clock far slower than leases tolerate; fails on purpose, passes with --set leases=off"
             }
-            Self::CutOff => "two sides that do not hear each other: each serves whom it can, within a second",
-            Self::Gossip => "members are cut off, pause and die: all miss the dead in time, and nobody who is there",
-            Self::Elections => "3 to 7 voters lose their leader again and again while changes are decided",
-            Self::Chains => "chains that order updates lose members and get them back; clients compare and set",
-            Self::SlowClock => "a clock far slower than leases allow: fails on purpose; holds with --set leases=off",
         }
     }
 
-    /// The scenario of that name.
+    /// Looks up a scenario by name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scenario| scenario.name() == name)
     }
 
-    /// Whether it is there to break a promise.
+    /// Returns whether the scenario is designed to violate a property.
     pub fn fails_on_purpose(self) -> bool {
         matches!(self, Self::UnsafeQuorum | Self::SlowClock)
     }
@@ -198,18 +202,18 @@ impl Scenario {
     }
 }
 
-/// What may be drawn.
+/// Constraints on plan generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrawOptions {
-    /// What kind of run.
+    /// The kind of run.
     pub scenario: Scenario,
-    /// Which kinds of faults may occur.
+    /// The fault kinds that may occur.
     pub faults: Vec<FaultKind>,
-    /// How many nodes; drawn if absent.
+    /// The number of nodes, or `None` to choose it at random.
     pub nodes: Option<u32>,
-    /// How many client operations; drawn if absent.
+    /// The number of client operations, or `None` to choose it at random.
     pub ops: Option<u32>,
-    /// Whether members of chains may answer reads alone while they hold a lease.
+    /// Whether chain members may serve reads locally while they hold a lease.
     pub leases: bool,
 }
 
@@ -220,7 +224,7 @@ impl Default for DrawOptions {
 }
 
 impl DrawOptions {
-    /// The options of a scenario, with all its faults.
+    /// Returns the default options for `scenario`, with all its faults enabled.
     pub fn of(scenario: Scenario) -> Self {
         Self { scenario, ..Self::default() }
     }
@@ -230,8 +234,9 @@ impl DrawOptions {
     }
 }
 
-/// Of a hundred default seeds so many are drawn as another scenario. Swarm alone seldom leaves a run calm enough for the oracles of
-/// hints and availability, or keeps voters and chains busy: a core that noted no hint at all lived through a thousand seeds.
+/// The percentage of default seeds that are generated as another scenario. Swarm testing alone rarely leaves a run calm
+/// enough for the hint and availability oracles, and rarely stresses Raft or chains: a mutant that stored no hints at
+/// all survived 1,000 seeds.
 const MIXED_IN: [(Scenario, u64); 5] = [
     (Scenario::Hints, 4),
     (Scenario::CutOff, 5),
@@ -240,21 +245,21 @@ const MIXED_IN: [(Scenario, u64); 5] = [
     (Scenario::ReplaceHome, 2),
 ];
 
-/// The plan of a seed.
+/// Generates the plan for `seed`.
 pub fn draw(seed: u64, options: &DrawOptions) -> Plan {
     let scenario = if options.scenario == Scenario::Default { mixed(seed, options) } else { options.scenario };
     let plan = draw_of(seed, &DrawOptions { scenario, ..options.clone() });
     Plan { scenario: options.scenario.name().to_owned(), ..plan }
 }
 
-/// As which scenario a default seed is drawn. One in twenty has one true clock for all nodes, so that what clocks promise across
-/// nodes is demanded too.
+/// Chooses the scenario that a default seed is generated as. One seed in 20 gives all nodes one exact clock, so that
+/// timestamp ordering across nodes is checked too.
 fn mixed(seed: u64, options: &DrawOptions) -> Scenario {
     let mut stream = Stream::new(seed, Purpose::Mix, 0);
     if stream.one_in(20) {
         return Scenario::OneClock;
     }
-    // The others need their own faults, and clusters of their own size.
+    // The other scenarios need their own faults and cluster sizes, so they require unrestricted options.
     let is_free =
         options.nodes.is_none() && options.ops.is_none() && FaultKind::ALL.iter().all(|kind| options.allows(*kind));
     let mut shares = MIXED_IN.into_iter().flat_map(|(scenario, share)| (0..share).map(move |_| scenario));
@@ -301,7 +306,7 @@ fn draw_of(seed: u64, options: &DrawOptions) -> Plan {
     plan
 }
 
-/// Operations have other times now: they are sorted and numbered by those.
+/// Sorts and renumbers the operations after their times have changed.
 fn put_in_order(plan: &mut Plan) {
     plan.ops.sort_by_key(|op| (op.at, op.op));
     plan.ops.iter_mut().enumerate().for_each(|(number, op)| op.op = number as u32 + 1);
@@ -374,27 +379,27 @@ mod tests {
                 ("too large", values.iter().any(|value| value.len() > plan.shape.patience.value_bytes_max as usize)),
                 ("longest key", plan.ops.iter().any(|op| op.key.0.len() == quorate_core::types::id::Key::BYTES_MAX)),
                 ("shortest key", plan.ops.iter().any(|op| op.key.0.len() == 1)),
-                ("key on a border", plan.ops.iter().any(border)),
+                ("key at a partition boundary", plan.ops.iter().any(border)),
                 ("deletes", plan.ops.iter().any(|op| op.what == Do::Delete)),
                 ("contexts", plan.ops.iter().any(|op| op.context)),
                 ("forged versions", plan.ops.iter().any(|op| op.forged.is_some())),
                 ("abandoned", plan.ops.iter().any(|op| op.gone.is_some())),
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
-                ("values that end", plan.ops.iter().any(|op| op.what == Do::Put && op.lasts.is_some())),
-                ("a crowd", plan.ops.iter().any(|op| writers_beside(op) >= 3)),
-                ("another end", plan.ops.iter().any(|op| op.what == Do::Expire)),
+                ("values with a TTL", plan.ops.iter().any(|op| op.what == Do::Put && op.lasts.is_some())),
+                ("concurrent writers", plan.ops.iter().any(|op| writers_beside(op) >= 3)),
+                ("TTL changes", plan.ops.iter().any(|op| op.what == Do::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);
             }
         }
         for (what, seeds) in seeds_with {
-            // A key of one byte needs a keyspace without prefix, which leaves no name to the others.
+            // A one-byte key needs a keyspace with an empty prefix, which leaves no prefix for other keyspaces.
             let least = match what {
                 "shortest key" => 1,
                 "1 MiB" => 30,
                 _ => 50,
             };
-            assert!(seeds >= least, "{what}: {seeds} of 1,000");
+            assert!(seeds >= least, "{what}: only {seeds} of 1,000 seeds");
         }
     }
 

@@ -1,11 +1,12 @@
-//! Drawing levels that count by regions, where a cluster has several, and how many copies each region has.
+//! Generates region-aware consistency levels and per-region replication factors, for clusters with more than one
+//! region.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
 use quorate_core::types::keyspace::Levels;
 use quorate_traces::{Cluster, Level, Plan};
 
-/// A stream of its own: a seed without such levels is what it would be without this file.
+/// Uses its own random stream, so seeds without such levels are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let has_regions = plan.shape.cluster.regions.min(plan.shape.cluster.nodes) > 1;
     let is_judged_so = matches!(options.scenario, Scenario::UnsafeQuorum | Scenario::OneClock);
@@ -31,7 +32,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     }
 }
 
-/// So many copies of each keyspace in each region, as many as it had: now and then a region has none.
+/// Distributes each keyspace's replicas over the regions, keeping their total. A region sometimes gets none.
 fn place_copies(cluster: &mut Cluster, stream: &mut Stream) {
     let members = |region: u32| (0..cluster.nodes).filter(|node| node % cluster.regions == region).count() as u8;
     let room: Vec<u8> = (0..cluster.regions).map(members).collect();

@@ -1,4 +1,5 @@
-//! Drawing the configuration service: whether there is one, when it replaces homes, and who hears of it when.
+//! Generates the configuration service: whether there is one, when it replaces replicas, and when each node learns of a
+//! change.
 
 use super::topology::Drawn;
 use super::{DrawOptions, Scenario};
@@ -7,7 +8,7 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::{ClockPlan, LastReads, Plan, ServicePlan, Shape};
 
-/// A stream of its own: a seed without a service is what it would be without this file.
+/// Uses its own random stream, so seeds without a service are unaffected.
 pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::ReplaceHome | Scenario::Elections => true,
@@ -37,7 +38,7 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
     let (from, to) = (drawn.work_from, drawn.work_to);
     let cluster = &mut drawn.shape.cluster;
     let copies = || cluster.keyspaces.iter().map(|keyspace| u32::from(keyspace.n));
-    // Where every node keeps everything, only a new one can take something over.
+    // If every node is already a replica of everything, only a new node can take over a partition.
     let is_full = copies().max() == Some(cluster.nodes);
     let fewest = copies().min().unwrap_or(1);
     if options.scenario != Scenario::Elections && (is_full || stream.one_in(3)) {
@@ -47,7 +48,7 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
     let machines = cluster.machines();
     let told_after = (0..machines).map(|_| stream.decades(100, 200_000)).collect();
     let late = NodeId(stream.below(u64::from(machines)) as u32 + 1);
-    // Without the late one there is still a quorum on both sides.
+    // Both the old and the new replica set must have a quorum without the late node.
     let is_late = stream.one_in(2) && fewest >= 3;
     drawn.shape.service = Some(ServicePlan {
         at: stream.between(from, to.max(from + 1)),
@@ -59,9 +60,9 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
     if options.scenario == Scenario::Elections || stream.one_in(2) {
         decide(&mut drawn.shape, drawn.step, stream);
         let election = drawn.shape.patience.election;
-        let service = drawn.shape.service.as_mut().expect("drawn just now");
+        let service = drawn.shape.service.as_mut().expect("the service was just set");
         (service.proposes, service.mends, service.late) = (true, true, Vec::new());
-        // Partitions move one after the other, and each move is a change that has to be decided.
+        // Partitions move one at a time, and each move is a change that must be committed.
         if let Some(within) = &mut drawn.shape.phases.live_within {
             *within += 20 * election;
         }
@@ -70,20 +71,22 @@ pub(super) fn draw(options: &DrawOptions, drawn: &mut Drawn, stream: &mut Stream
         }
         if options.scenario == Scenario::Elections {
             service.chores = stream.decades(election / 20, 2 * election).max(1);
-            // Time for a few elections.
+            // Allow time for a few elections.
             let phases = &mut drawn.shape.phases;
             phases.heal_at = phases.heal_at.max(drawn.work_from + stream.between(10, 60) * election);
         }
     }
 }
 
-/// Where disks are harmed somebody looks after them, so that the run has to end with all its copies. Where its end is about who
-/// reads, nobody comes: then it is judged that a node stays out, and that the others do without it.
+/// Adds an operator that repairs damaged disks, so that the run must end with all its replicas.
+///
+/// Runs with non-default final reads get no operator. They check instead that the damaged node stays fenced and that
+/// the others work without it.
 pub(super) fn attend(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stream: &mut Stream) {
     let shape = &mut plan.shape;
     let Some(harm) = plan.faults.iter().find(|record| record.fault.kind().harms_disk()) else { return };
     let may = matches!(options.scenario, Scenario::Default | Scenario::Disk | Scenario::Siblings) && !drawn.may_lie;
-    // Chains have a template of their own for that.
+    // Chain plans have their own scenario for disk damage.
     let has_chains = shape.cluster.keyspaces.iter().any(|space| space.mode == Mode::Chain);
     if !may || has_chains || shape.service.is_some() || shape.phases.last_reads != LastReads::default() {
         return;
@@ -102,7 +105,7 @@ pub(super) fn attend(options: &DrawOptions, drawn: &Drawn, plan: &mut Plan, stre
     shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
 }
 
-/// The cluster decides itself: a message there and back, with a write to the disk, takes a tenth of what a voter waits.
+/// Enables the Raft configuration log. The election timeout is at least ten times a round trip with a disk write.
 fn decide(shape: &mut Shape, step: u64, stream: &mut Stream) {
     shape.patience.election = stream.pick(&[10, 20, 40]) * step.max(1_000);
     shape.patience.probe = stream.pick(&[10, 30, 100]) * step.max(1_000);

@@ -1,9 +1,9 @@
-//! Drawing readers who say what they have seen, and are never to be shown less.
+//! Generates session reads: reads that carry the client's context and must never return less than it.
 
 use crate::rng::Stream;
 use quorate_traces::{Do, Plan};
 
-/// A stream of its own: a seed without such readers is what it would be without this file.
+/// Uses its own random stream, so seeds without session reads are unaffected.
 pub(super) fn draw(plan: &mut Plan, stream: &mut Stream) {
     if !stream.one_in(3) {
         return;

@@ -1,4 +1,4 @@
-//! Drawing keys of siblings: in some runs the writers of half the keys need not know of each other.
+//! Generates keys with siblings: in some runs, half of the keys keep concurrent writes side by side.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
@@ -6,7 +6,7 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{Do, Plan};
 
-/// A stream of its own: a seed without siblings is what it would be without this file.
+/// Uses its own random stream, so seeds without siblings are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::Siblings => true,
@@ -27,7 +27,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let before = std::mem::replace(&mut space.prefix, "sib/".to_owned());
     space.mode = Mode::Siblings;
     plan.shape.patience.siblings_max = stream.pick(&[64, 64, 3, 2, 1]);
-    // A value from each of ten homes that do not hear of each other has to fit a record of the log.
+    // Concurrent values from ten mutually unreachable replicas must fit in one WAL record.
     let bytes_max = plan.shape.disk.batch_bytes_max as usize / 64;
     let knowing = stream.pick(&[20, 50, 80]);
     for op in &mut plan.ops {
@@ -38,7 +38,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         op.forged = None;
         op.context = op.what != Do::Get && stream.below(100) < knowing;
         if let Some(value) = &mut op.value {
-            // Each put has a value of its own, so that whoever has read it is known to have seen that put.
+            // Give each put a unique value, so that a read identifies the puts that it saw.
             let mut unique = format!("v{}", op.op).into_bytes();
             let is_refused = value.0.len() > plan.shape.patience.value_bytes_max as usize;
             let length = if is_refused { value.0.len() } else { value.0.len().min(bytes_max) };

@@ -1,7 +1,7 @@
-//! Drawing runs in which the cluster falls apart into two sides and nothing else goes wrong.
+//! Generates runs whose only fault is a network partition into two sides.
 //!
-//! With more trouble than that nobody can say which request has to be served. Here it can be said of each, and
-//! [`crate::oracle`] does.
+//! With additional faults it is unclear which requests must be served. In these runs the availability oracle can decide
+//! that for every request.
 
 use super::{DrawOptions, Scenario, put_in_order};
 use crate::rng::Stream;
@@ -11,10 +11,10 @@ use quorate_traces::{ClockPlan, Fault, FaultKind, FaultRecord, Latency, Plan, Sc
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
-/// A new cluster needs every member once.
+/// The time allowed for bootstrap, which needs every member to be reachable.
 const FOUNDED_AFTER: u64 = 2 * SECOND;
 
-/// A stream of its own: a seed that is not cut off is what it would be without this file.
+/// Uses its own random stream, so seeds without a split are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     let wanted = match options.scenario {
         Scenario::CutOff => true,
@@ -30,11 +30,11 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     let patience = &mut plan.shape.patience;
     (patience.in_flight_max, patience.siblings_max, patience.hint_bytes_max) = (16_384, 64, 64 << 20);
     patience.waiting_bytes_max = 256 << 20;
-    // A note for each home that is away, of the longest key, goes into one record of the log.
+    // One WAL record must fit a hint of the longest key for every unreachable replica.
     let disk = &mut plan.shape.disk;
     (disk.batch_bytes_max, disk.segment_bytes) =
         (disk.batch_bytes_max.max(256 << 10), disk.segment_bytes.max(512 << 10));
-    // Time for two phases and a resend of each, and nobody dawdles.
+    // Keep latencies low, and allow time for two phases with one resend each.
     let net = &mut plan.shape.net;
     (net.latency, plan.shape.scheduler) = (Latency::Uniform { min: 100, max: 5 * MS }, Scheduler::Latency);
     patience.request = patience.request.max(300 * MS + 10 * (net.rack_penalty + net.region_penalty));
@@ -44,7 +44,7 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
         let may = keyspace.mode.rules().levels == Levels::PerRequest && !keyspace.linearizable;
         keyspace.sloppy = may && !stream.one_in(3);
     }
-    // The first requests find the cluster whole, and so do the last.
+    // The first and the last requests see a fully connected cluster.
     let first = plan.ops.iter().map(|op| op.at).min().unwrap_or(0);
     let at = first.max(FOUNDED_AFTER) + stream.between(0, 300) * MS;
     let until = at + SECOND + request + stream.between(1_000, 3_000) * MS;

@@ -1,4 +1,4 @@
-//! Drawing the cluster, its patience, its network, disks, clocks and scheduler.
+//! Generates the cluster topology, timeouts, network, disks, clocks and scheduler.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
@@ -11,26 +11,26 @@ use quorate_traces::{
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 
-/// A shape and what the other draws need to know of it.
+/// A generated shape, with the derived values that the other generators need.
 pub(super) struct Drawn {
     pub(super) shape: Shape,
-    /// When operations begin.
+    /// The time of the first operation.
     pub(super) work_from: u64,
-    /// When the last one begins.
+    /// The time of the last operation.
     pub(super) work_to: u64,
-    /// A typical trip of a message.
+    /// The typical one-way message latency.
     pub(super) trip: u64,
-    /// The same with the work at its other end.
+    /// The typical time for a message and its processing at the receiver.
     pub(super) step: u64,
-    /// Values may be large.
+    /// Whether values may be large.
     pub(super) large_values: bool,
-    /// Disks may lie, or read and write in the wrong place.
+    /// Whether disks may lie, or misdirect reads and writes.
     pub(super) may_lie: bool,
 }
 
 pub(super) fn draw(seed: u64, options: &DrawOptions, stream: &mut Stream) -> Drawn {
     let cluster = cluster(options, stream);
-    let trip = *[100, 500, 2 * MS, 10 * MS].get(stream.below(4) as usize).expect("one of four");
+    let trip = *[100, 500, 2 * MS, 10 * MS].get(stream.below(4) as usize).expect("the index is below 4");
     let large_values = options.scenario == Scenario::Default && stream.one_in(10);
     let net = network(trip, cluster.regions, large_values, stream);
     let (disk, sync) = disk(large_values, stream);
@@ -38,14 +38,14 @@ pub(super) fn draw(seed: u64, options: &DrawOptions, stream: &mut Stream) -> Dra
     let step = trip + net.rack_penalty + net.region_penalty + sync + window;
     let patience = patience(step, large_values, stream);
     let settled = 30 * MS + 30 * trip;
-    // Now and then clients come before the cluster has been founded.
+    // Sometimes clients start before bootstrap has finished.
     let work_from = if stream.one_in(12) { 1 } else { settled };
     let span = stream.decades(100 * trip.max(500), 3 * SECOND);
     let work_to = work_from + span;
     let heal_at = work_to + stream.decades(MS, 300 * MS);
     let is_allowed = [FaultKind::Lying, FaultKind::Misdirect].iter().any(|&kind| options.allows(kind));
     let may_lie = is_allowed && options.scenario != Scenario::UnsafeQuorum && stream.one_in(12);
-    // More operations than are drawn leave more to be brought after healing.
+    // A run with more operations than usual has more to repair after healing.
     let hundreds = u64::from(options.ops.unwrap_or(0)).div_ceil(100).max(1);
     let live_within = (options.scenario != Scenario::Unlimited).then_some(hundreds * 120 * SECOND);
     let last_reads = LastReads::default();
@@ -70,9 +70,9 @@ pub(super) fn draw(seed: u64, options: &DrawOptions, stream: &mut Stream) -> Dra
 fn cluster(options: &DrawOptions, stream: &mut Stream) -> Cluster {
     let unsafe_quorum = options.scenario == Scenario::UnsafeQuorum;
     let drawn = stream.pick(&[3, 3, 3, 3, 3, 3, 5, 5, 4, 7]);
-    // Somebody must be there who is not a home yet.
+    // Replacement needs a node that is not yet a replica.
     let drawn = if options.scenario == Scenario::ReplaceHome { stream.pick(&[3, 4, 5, 5]) } else { drawn };
-    // Somebody must be there who can stand in.
+    // Sloppy quorums need nodes that can act as fallback replicas.
     let is_large = matches!(options.scenario, Scenario::Hints | Scenario::CutOff);
     let drawn = if is_large { stream.pick(&[5, 6, 7]) } else { drawn };
     let drawn = if options.scenario == Scenario::Elections { stream.pick(&[3, 5, 5, 7]) } else { drawn };
@@ -123,10 +123,10 @@ fn cluster(options: &DrawOptions, stream: &mut Stream) -> Cluster {
     Cluster { nodes, rf, partitions: 16, racks, regions, keyspaces, joins: Vec::new() }
 }
 
-/// `step` is what one message with its work at the other end takes, when nothing is wrong.
+/// Generates the timeouts and limits. `step` is the fault-free time for one message and its processing at the receiver.
 fn patience(step: u64, large_values: bool, stream: &mut Stream) -> Patience {
     let trip = step;
-    // Time for two phases and a resend of each: a healthy cluster can serve.
+    // Allow time for two phases with one resend each, so that a healthy cluster can serve requests.
     let least = if large_values { 300 * MS } else { 0 };
     let request = stream.pick(&[100 * MS, 300 * MS, SECOND, 2 * SECOND]).max(12 * step).max(least);
     let resend = stream.decades((2 * trip).max(MS), (request / 2).max(3 * trip)).max(MS);
@@ -176,7 +176,7 @@ fn disk(large_values: bool, stream: &mut Stream) -> (DiskPlan, u64) {
     let (segment_bytes, batch_bytes_max) = if large_values {
         (4 << 20, 4 << 20)
     } else {
-        // Small segments are left and recycled within a run.
+        // Small segments fill up and are recycled within a run.
         stream.pick(&[(64 << 10, 64 << 10), (64 << 10, 32 << 10), (256 << 10, 64 << 10)])
     };
     let plan = DiskPlan {
@@ -202,7 +202,7 @@ fn clocks(options: &DrawOptions, nodes: u32, stream: &mut Stream) -> Vec<ClockPl
         let skew = stream.between(0, 2 * most) as i64 - most as i64;
         let drift_ppm = stream.between(0, 2 * drift) as i64 - drift as i64;
         match skewed {
-            // A clock from the far future: ten years ahead.
+            // One clock is ten years ahead.
             true if future && node == prophet => ClockPlan { skew: 10 * 365 * 24 * HOUR as i64, drift_ppm, tick },
             true => ClockPlan { skew, drift_ppm, tick },
             false => ClockPlan { skew: 0, drift_ppm: 0, tick: 1 },
@@ -211,7 +211,7 @@ fn clocks(options: &DrawOptions, nodes: u32, stream: &mut Stream) -> Vec<ClockPl
     (0..nodes).map(|node| clock(node, stream)).collect()
 }
 
-/// The scheduler, and how long its windows are.
+/// Generates the scheduler, and returns it with the length of its reordering window.
 fn scheduler(trip: u64, stream: &mut Stream) -> (Scheduler, u64) {
     let window = stream.pick(&[trip, 4 * trip]).max(50);
     match stream.below(100) {

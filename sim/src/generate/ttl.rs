@@ -1,4 +1,4 @@
-//! Drawing values that end: in some runs most of what is written does, and clients say anew when.
+//! Generates TTLs: in some runs most written values expire, and clients change their TTLs.
 
 use super::{DrawOptions, Scenario};
 use crate::rng::Stream;
@@ -7,13 +7,13 @@ use quorate_traces::{Do, KeyspacePlan, Lasts, Op, Plan};
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 
-/// A stream of its own: a seed without values that end is what it would be without this file.
+/// Uses its own random stream, so seeds without TTLs are unaffected.
 pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) {
     if !are_allowed(options) || !stream.one_in(4) {
         return;
     }
     let share = stream.pick(&[20, 50, 100]);
-    // Where the clocks' differences are small beside it, both sides of an end are judged.
+    // If the clock skew is small compared with the TTL, reads both before and after the deadline are checked.
     let longest = stream.pick(&[SECOND, 10 * SECOND, 100 * SECOND]);
     let keyspaces = plan.shape.cluster.keyspaces.clone();
     for op in plan.ops.iter_mut().filter(|op| may_end(&keyspaces, op)) {
@@ -30,12 +30,13 @@ pub(super) fn draw(options: &DrawOptions, plan: &mut Plan, stream: &mut Stream) 
     }
 }
 
-/// What is judged as one order of writes has no others that nobody made.
+/// Returns whether the scenario allows TTLs. A history checked for linearizability must have no changes other than
+/// client writes.
 pub(super) fn are_allowed(options: &DrawOptions) -> bool {
     !matches!(options.scenario, Scenario::UnsafeQuorum | Scenario::OneClock)
 }
 
-/// Whether values of an operation's key may end.
+/// Returns whether the values of an operation's key may have a TTL.
 pub(super) fn may_end(keyspaces: &[KeyspacePlan], op: &Op) -> bool {
     let of_key = keyspaces.iter().filter(|space| op.key.0.starts_with(space.prefix.as_bytes()));
     let space = of_key.max_by_key(|space| space.prefix.len());

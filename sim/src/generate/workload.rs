@@ -1,8 +1,8 @@
-//! Drawing what clients do: two independent generators, since what one never does the other may.
+//! Generates the client workload. There are two independent generators, so that one may cover the other's blind spots.
 //!
-//! *Mixed*: each client does this and that at its own pace. *Rounds*: several clients turn to one key at about the same
-//! time, through different coordinators; some write, the others read twice in a row. The second meets what needs a read
-//! of a half-done write and then another read.
+//! *Mixed*: each client issues random operations at its own pace. *Rounds*: several clients access one key at about the
+//! same time through different coordinators; some write, and the others read twice in a row. Rounds find bugs that need
+//! a read of a partly completed write followed by another read.
 
 use super::topology::Drawn;
 use super::{DrawOptions, Scenario};
@@ -13,26 +13,26 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{Do, FaultKind, Level, Op, Retry};
 
-/// What a workload has in common.
+/// The parameters shared by all operations of a workload.
 struct Taste {
     keys: Vec<(Blob, bool)>,
     clients: u32,
-    /// Out of a hundred operations.
+    /// The percentage of operations that are reads, and (`delete_percent`) the percentage of writes that are deletes.
     reads: u64,
     deletes: u64,
-    /// How many different values there are; `None` if each is new.
+    /// The number of distinct values, or `None` if every value is new.
     values: Option<u64>,
     empty_values: bool,
     levels: bool,
     contexts: bool,
     gone: bool,
     retries: bool,
-    /// Every write is asked twice with its id.
+    /// Whether every write is sent twice with the same request ID, if retries are enabled.
     eager: bool,
-    /// Everybody asks the same node.
+    /// The node that all clients use, if they share one.
     via: Option<NodeId>,
     forges: bool,
-    /// Now and then a value longer than is allowed, or a level that a register does not have.
+    /// Whether clients sometimes send an oversized value, or a consistency level that registers do not support.
     careless: bool,
 }
 
@@ -83,7 +83,7 @@ fn taste(options: &DrawOptions, drawn: &Drawn, stream: &mut Stream) -> Taste {
     let count = stream.pick(&[1, 1, 2, 3, 6]);
     let special = stream.below(12);
     let keys = (0..count).map(|number| {
-        // All register, all lww, or both.
+        // Use only register keys, only lww keys, or both.
         let index = match focus {
             0 => 0,
             1 => keyspaces.len() - 1,
@@ -99,7 +99,7 @@ fn taste(options: &DrawOptions, drawn: &Drawn, stream: &mut Stream) -> Taste {
         (Blob::text(&name), keyspace.mode == Mode::Lww)
     });
     let keys = keys.collect();
-    // What is judged as linearizable must be asked for so.
+    // Keys that are checked for linearizability must use the keyspace's consistency level.
     let one_level = matches!(options.scenario, Scenario::UnsafeQuorum | Scenario::OneClock);
     let eager = stream.one_in(4);
     Taste {
@@ -114,7 +114,7 @@ fn taste(options: &DrawOptions, drawn: &Drawn, stream: &mut Stream) -> Taste {
         gone: options.allows(FaultKind::ClientGone) && stream.one_in(4),
         retries: options.allows(FaultKind::ClientRetry) && stream.one_in(2),
         eager,
-        // What a coordinator remembers of its clients is put to the test where all of them come to the same one.
+        // Sending all clients to one node stresses that coordinator's deduplication table.
         via: stream
             .one_in(if eager { 2 } else { 6 })
             .then(|| NodeId(stream.below(u64::from(drawn.shape.cluster.nodes)) as u32 + 1)),
@@ -124,7 +124,7 @@ fn taste(options: &DrawOptions, drawn: &Drawn, stream: &mut Stream) -> Taste {
 }
 
 impl Taste {
-    /// The first key is the hot one.
+    /// Picks a key. The first key is the hot one.
     fn key(&self, stream: &mut Stream) -> (Blob, bool) {
         let at = if stream.one_in(2) { 0 } else { stream.below(self.keys.len() as u64) };
         self.keys[at as usize].clone()
@@ -188,7 +188,7 @@ impl Taste {
         };
         Op {
             at,
-            // Numbered when all are drawn.
+            // Assigned once all operations are generated.
             op: 0,
             client,
             what,
@@ -206,16 +206,16 @@ impl Taste {
     }
 }
 
-/// A key in the first or last slot of some partition.
+/// Returns a key in the first or last slot of some partition.
 fn border_key(prefix: &str, partitions: u16, stream: &mut Stream) -> String {
     let width = SLOTS / partitions;
     (stream.below(1_000)..)
         .map(|number| format!("{prefix}b{number}"))
         .find(|key| matches!(slot(key.as_bytes()) % width, 0) || slot(key.as_bytes()) % width == width - 1)
-        .expect("some key falls on a border")
+        .expect("some key hashes to a partition boundary")
 }
 
-/// As long as keys may be.
+/// Returns a key of the maximum length.
 fn long_key(prefix: &str) -> String {
     let mut key = prefix.to_owned();
     key.extend(std::iter::repeat_n('x', quorate_core::types::id::Key::BYTES_MAX - prefix.len()));

@@ -1,8 +1,8 @@
-//! The ledger: what was acknowledged must survive, and in the end be the same on every home.
+//! Checks that acknowledged writes survive, and that all replicas converge.
 //!
-//! An acknowledged write enters with the homes that had it on disk at that moment. Harm done to a home's disk on purpose
-//! strikes it from every entry, after asking which homes have come to hold the write since; an entry without homes may
-//! be lost. Writes of unknown outcome never have to survive, and may win at any time.
+//! Each acknowledged write is recorded with the replicas that had it on disk at that moment. When damage is injected
+//! into a replica's disk, the holders of each write are recomputed without that replica; a write with no holders left
+//! may be lost. Writes with an unknown outcome are never required to survive, but may win at any time.
 
 use super::durable::Durable;
 use super::property::{Judgement, Property, broken, node_name, show};
@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    /// For each key: acknowledged writes and the homes (by place in the key's list) that have seen them.
+    /// For each key, the acknowledged writes and their holders, as a bit mask over the key's replica list.
     entries: Table<Vec<Entry>>,
-    /// Nodes whose disks were harmed: nothing is expected of them any more.
+    /// Nodes whose disks were damaged. Nothing is required of them any more.
     harmed: Vec<usize>,
-    /// Of keys that have had other homes than those of the founding: whose copies are relied upon, by place.
+    /// For each key whose replica set has changed since bootstrap, the bit mask of the replicas that are relied on.
     relied: BTreeMap<usize, u16>,
 }
 
@@ -27,11 +27,11 @@ struct Entry {
     write: Summary,
     homes: u16,
     op: u32,
-    /// Others stood in for homes when it was acknowledged.
+    /// Whether fallback replicas counted toward the acknowledgement.
     is_hinted: bool,
 }
 
-/// Among the places of homes: somebody who is none keeps it for them.
+/// The bit in a holder mask that stands for any fallback replica.
 const KEPT: u16 = 1 << 15;
 
 impl Ledger {
@@ -48,7 +48,7 @@ impl Ledger {
         holders & relied | if kept { KEPT } else { 0 }
     }
 
-    /// A write was acknowledged.
+    /// Records an acknowledged write.
     pub(crate) fn acknowledged(
         &mut self,
         key: usize,
@@ -61,7 +61,8 @@ impl Ledger {
         self.entries[key].push(Entry { write, homes, op, is_hinted: hints > 0 });
     }
 
-    /// A node's disk is about to be harmed on purpose. `homes`: for each key all that ever were its homes.
+    /// Records that the disk of `node` is about to be damaged. `replicas` yields, for each key, every node that has
+    /// been its replica.
     pub(crate) fn harmed<'a>(&mut self, node: usize, homes: impl Iterator<Item = &'a [u32]>, durable: &Durable) {
         self.harmed.push(node);
         for (key, homes) in homes.enumerate() {
@@ -71,7 +72,7 @@ impl Ledger {
                 let kept = if durable.keepers(key, &entry.write).any(|keeper| keeper == node) { KEPT } else { 0 };
                 if place | kept != 0 {
                     let holders = self.holders(durable, key, homes, &entry.write);
-                    // What counts makes up for what is not relied upon any more.
+                    // If other reliable nodes hold the write by now, they replace the damaged one.
                     entry.homes = if holders == 0 { entry.homes & !(place | kept) } else { holders };
                 }
             }
@@ -79,9 +80,9 @@ impl Ledger {
         }
     }
 
-    /// A key is kept by some of the nodes that ever were its homes: a copy anywhere else is not relied upon, be it of a
-    /// home that was replaced or of one that a move has not come to yet. What none of its homes has taken over is lost
-    /// with the home that was replaced, and must not be: there the copy that was relied upon before stays.
+    /// Records the current replicas of a key, a subset of `ever`. Other copies, on a replaced replica or on a move
+    /// target that is not yet in sync, are not relied on. If no current replica holds a write, it keeps its previous
+    /// holders and so stays required: it must not be lost with the replaced replica.
     pub(crate) fn kept_by(&mut self, key: usize, ever: &[u32], homes: &[u32], durable: &Durable) {
         let at_home = |(_, home): &(usize, &u32)| homes.contains(home);
         let relied = ever.iter().enumerate().filter(at_home).fold(0, |mask, (place, _)| mask | 1 << place);
@@ -94,15 +95,19 @@ impl Ledger {
         self.entries[key] = entries;
     }
 
-    /// The end: what each counted home holds of a key. With the judgement comes the operation whose write is lost.
+    /// Checks at the end of the run that every in-sync replica holds the key's acknowledged writes. Also returns the
+    /// operation whose write was lost, if any.
     pub(crate) fn settle(&self, key: usize, finals: &[(usize, Option<&Record>)]) -> (Judgement, Option<u32>) {
         self.is_everywhere(key, finals, true, |write, name, held| {
-            broken(Property::NoLostAck, format!("{write} was acknowledged, but in the end {name} holds {held}"))
+            broken(
+                Property::NoLostAck,
+                format!("{write} was acknowledged, but at the end of the run {name} holds {held}"),
+            )
         })
     }
 
-    /// The end, without any reads that would have brought back what was lost: every home that held an acknowledged write still
-    /// does, unless its disk was harmed.
+    /// Checks, at the end of a run in which no read repair could hide a loss, that every replica that held an
+    /// acknowledged write still holds it, unless its disk was damaged.
     pub(crate) fn is_kept(
         &self,
         key: usize,
@@ -117,8 +122,10 @@ impl Ledger {
                 let held = summary_of(*record);
                 if !held.covers(write) {
                     let (name, held) = (node_name(*node), show(&held));
-                    let words =
-                        format!("{} was acknowledged and {name} held it; in the end it holds {held}", show(write));
+                    let words = format!(
+                        "{} was acknowledged and {name} held it, but at the end of the run that node holds {held}",
+                        show(write)
+                    );
                     return (broken(Property::NoLostAck, words), Some(*op));
                 }
             }
@@ -126,11 +133,11 @@ impl Ledger {
         (Ok(()), None)
     }
 
-    /// Nothing is kept for anybody any more, and nobody has read: every home has what was acknowledged, or what others stood
-    /// in for alone.
+    /// Checks, once all hints are replayed and before any read, that every replica holds the acknowledged writes.
+    /// Unless `all` is set, only writes acknowledged by fallback replicas are checked.
     pub(crate) fn arrived(&self, key: usize, held: &[(usize, Option<&Record>)], all: bool) -> (Judgement, Option<u32>) {
         self.is_everywhere(key, held, all, |write, name, held| {
-            let words = format!("{write} was acknowledged, and {name} was never brought it: it holds {held}");
+            let words = format!("{write} was acknowledged but never replayed to {name}, which holds {held}");
             broken(Property::HintsArrive, words)
         })
     }
@@ -154,23 +161,24 @@ impl Ledger {
         (Ok(()), None)
     }
 
-    /// The acknowledged writes of a key that must have survived: operation and version.
+    /// Returns the operation and version of each acknowledged write of `key` that must have survived.
     pub(crate) fn survivors(&self, key: usize) -> impl Iterator<Item = (u32, Version)> + '_ {
         self.entries[key].iter().filter(|entry| entry.homes != 0).map(|entry| (entry.op, entry.write.newest()))
     }
 
-    /// Whether every home holds what a read has returned.
+    /// Checks that every replica holds the version that a read returned.
     pub(crate) fn repaired(read: Version, held: &[(usize, Option<&Record>)]) -> Judgement {
         let newest = |record: Option<&Record>| record.map_or(Version::ABSENT, |record| record.summary().newest());
         let Some((home, record)) = held.iter().find(|(_, record)| newest(*record) < read) else { return Ok(()) };
         let words =
-            format!("{} was read twice, and {} still holds {}", show(read), node_name(*home), show(newest(*record)));
+            format!("{} was read twice, but {} still holds {}", show(read), node_name(*home), show(newest(*record)));
         broken(Property::ReadsRepair, words)
     }
 
-    /// The end, where convergence is demanded: all counted homes hold the same. That a version has one content is another
-    /// promise (A1): of a version for which that one is known to be broken, homes may hold either content, and of a key of
-    /// siblings either write.
+    /// Checks that all in-sync replicas are equal, at the end of a run that must converge.
+    ///
+    /// That each version has one content is a separate property. For a version known to violate it, replicas may hold
+    /// either content or, for a key with siblings, either write.
     pub(crate) fn converged(finals: &[(usize, Option<&Record>)], is_doubled: impl Fn(Version) -> bool) -> Judgement {
         let Some(((first, expected), rest)) = finals.split_first() else { return Ok(()) };
         let differs = |record: &Option<&Record>| {
@@ -181,7 +189,7 @@ impl Ledger {
             let is_excused = record.zip(*expected).is_some_and(|(record, expected)| {
                 alike(record, expected) && versions(record).chain(versions(expected)).any(&is_doubled)
             });
-            // Each home takes away what has ended when it comes to it.
+            // Each replica removes expired values at its own pace.
             let lasting = |record: &Option<&Record>| record.map(|record| record.clone().without_ended(Hlc::MAX));
             record != expected && !is_excused && lasting(record) != lasting(expected)
         };
@@ -190,7 +198,7 @@ impl Ledger {
             Some((other, record)) => {
                 let held = |record: &Option<&Record>| record.map_or_else(|| "nothing".to_owned(), told);
                 let words = format!(
-                    "in the end {} holds {} and {} holds {}",
+                    "at the end of the run {} holds {} but {} holds {}",
                     node_name(*first),
                     held(expected),
                     node_name(*other),
@@ -202,7 +210,7 @@ impl Ledger {
     }
 }
 
-/// The versions under which it holds something, and the newest that it has seen.
+/// Returns the newest version that `record` has seen, and the versions of its siblings.
 fn versions(record: &Record) -> impl Iterator<Item = Version> + '_ {
     let several = match record {
         Record::Stamped(_) => &[][..],
@@ -211,15 +219,16 @@ fn versions(record: &Record) -> impl Iterator<Item = Version> + '_ {
     std::iter::once(record.summary().newest()).chain(several.iter().map(|value| value.version))
 }
 
-/// What a home holds, in words. Of several values the writes: homes that have seen the same may still keep different ones.
+/// Describes a replica's record. For siblings it lists the versions, since replicas with equal contexts may still hold
+/// different siblings.
 fn told(record: &Record) -> String {
     let Record::Siblings(siblings) = record else { return show(record.summary()) };
     let values: Vec<String> = siblings.values().iter().map(|one| one.version.to_string()).collect();
     let seen = record.summary();
     match values.as_slice() {
-        [] => format!("no value at {seen}"),
-        [one] => format!("the value of {one} at {seen}"),
-        several => format!("the values of {} at {seen}", several.join(" and ")),
+        [] => format!("no value, with context {seen}"),
+        [one] => format!("the value of {one}, with context {seen}"),
+        several => format!("the values of {}, with context {seen}", several.join(" and ")),
     }
 }
 
@@ -262,7 +271,7 @@ mod tests {
         assert!(ledger.settle(0, &[(0, Some(&new)), (1, Some(&old))]).0.is_err());
         assert!(ledger.settle(0, &[(0, None)]).0.is_err());
         ledger.harmed(0, [&HOMES[..]].into_iter(), &durable);
-        assert!(ledger.settle(0, &[(1, None)]).0.is_err(), "n3 still has it");
+        assert!(ledger.settle(0, &[(1, None)]).0.is_err(), "n3 still has the write");
         ledger.harmed(2, [&HOMES[..]].into_iter(), &stored_on(&[], 0));
         assert!(ledger.settle(0, &[(1, None)]).0.is_ok());
     }
@@ -273,11 +282,14 @@ mod tests {
         let durable = stored_on(&[0, 2], 5);
         ledger.acknowledged(0, &HOMES, &durable, version(5).into(), (1, 0));
         let (old, new) = (record(4), record(5));
-        assert!(ledger.is_kept(0, &HOMES, &[(0, Some(&new)), (1, None), (2, Some(&new))]).0.is_ok(), "n2 never had it");
+        assert!(
+            ledger.is_kept(0, &HOMES, &[(0, Some(&new)), (1, None), (2, Some(&new))]).0.is_ok(),
+            "n2 never had the write"
+        );
         assert!(ledger.is_kept(0, &HOMES, &[(0, Some(&new)), (2, Some(&old))]).0.is_err());
         assert!(ledger.is_kept(0, &HOMES, &[(0, None), (2, Some(&new))]).0.is_err());
         ledger.harmed(0, [&HOMES[..]].into_iter(), &durable);
-        assert!(ledger.is_kept(0, &HOMES, &[(0, None), (2, Some(&new))]).0.is_ok(), "its disk was harmed");
+        assert!(ledger.is_kept(0, &HOMES, &[(0, None), (2, Some(&new))]).0.is_ok(), "the disk was damaged");
     }
 
     #[test]
@@ -288,9 +300,10 @@ mod tests {
             let durable = stored_on(holders, 5);
             ledger.acknowledged(0, &ever[..2], &durable, version(5).into(), (1, 0));
             ledger.kept_by(0, &ever, &[1, 2], &durable);
-            assert!(ledger.settle(0, &[(1, None), (2, None)]).0.is_err(), "nothing was harmed");
+            assert!(ledger.settle(0, &[(1, None), (2, None)]).0.is_err(), "no disk was damaged");
             ledger.harmed(2, [&ever[..]].into_iter(), &durable);
-            // Of two copies the one that counts is gone; the other one was the only copy that there was.
+            // If a current replica took the write over, damaging its disk excuses the loss. If only the replaced
+            // replica had it, nothing does.
             assert_eq!(ledger.settle(0, &[(1, None)]).0.is_ok(), is_taken_over);
         }
     }

@@ -1,7 +1,9 @@
-//! Whoever asks on a side of a cut that has the copies which a request needs, or others who may stand in for them, is served.
+//! Availability under a network partition: a request must succeed on any side that has enough replicas, or fallback
+//! replicas, for its consistency level.
 //!
-//! A second after the cut everybody has noticed it. From then on until it ends this is demanded of every request, in runs that
-//! fall apart into two sides and in which nothing else goes wrong: of these alone it can be said what each side has.
+//! Every node is assumed to have noticed the partition after one second. The property applies from then until the
+//! partition heals. It is checked only in runs whose sole fault is one two-sided partition, because only there is it
+//! known what each side can reach.
 
 use super::property::{Judgement, Property, broken, node_name};
 use crate::keys::KeyFacts;
@@ -12,29 +14,30 @@ use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Until a cut is noticed.
+/// The time allowed for nodes to notice a partition, in microseconds.
 const NOTICED_AFTER: u64 = 1_000_000;
 
-/// The only thing that goes wrong in a run, if it is that.
+/// Checks availability in runs whose only fault is one network partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Available {
     cut: Option<Cut>,
     regions: u32,
-    /// The newest stamp that was chosen for each key.
+    /// The newest timestamp assigned to each key.
     newest: BTreeMap<usize, Hlc>,
-    /// Nodes remember fewer writes than the run has.
+    /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
     is_forgetful: bool,
-    /// The highest number of a write that each node has handed to each other, and the operations that came behind it.
+    /// The highest request counter forwarded between each pair of nodes, and (`late`) the operations that arrived out
+    /// of order.
     handed: BTreeMap<(usize, usize), u64>,
     late: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Cut {
-    /// Requests that begin within these times are judged.
+    /// Requests that start in `from..to` are checked.
     from: u64,
     to: u64,
-    /// Which nodes are on one side; all others are on the other.
+    /// For each node, the side of the partition it is on.
     side: Vec<bool>,
 }
 
@@ -65,7 +68,7 @@ impl Available {
         Self { cut, regions: cluster.regions.max(1), is_forgetful, ..Self::default() }
     }
 
-    /// Whether a request that begins now must be served by the node that it goes to.
+    /// Returns whether a request that starts at `now` must be served by its coordinator `via`.
     pub(crate) fn must_serve(&self, now: u64, via: u32, facts: &KeyFacts, need: Need, is_sloppy: bool) -> bool {
         let Some(Cut { from, to, side }) = &self.cut else { return false };
         if !(*from..*to).contains(&now) {
@@ -73,7 +76,7 @@ impl Available {
         }
         let region = |node: u32| node % self.regions;
         let reached = |node: &&u32| side.get(**node as usize) == side.get(via as usize);
-        // How many homes a region has, and how many of them can be reached.
+        // The number of replicas in a region, and how many of them are reachable.
         let within = |of: u32| {
             let homes = facts.homes.iter().filter(|&&home| region(home) == of);
             (homes.clone().count(), homes.filter(reached).count())
@@ -92,7 +95,7 @@ impl Available {
         }
     }
 
-    /// A version was chosen for a key.
+    /// Records that a version was assigned to `key`.
     pub(crate) fn chose(&mut self, key: usize, stamp: Hlc) {
         if self.cut.is_some() {
             let newest = self.newest.entry(key).or_insert(stamp);
@@ -100,13 +103,14 @@ impl Available {
         }
     }
 
-    /// Whether homes may hold a version of a key that looks to a writer as if it came from the future: one that was written while his own
-    /// was under way, for longer than clocks may differ. Then he cannot say whether his was ever seen.
+    /// Returns whether replicas may hold a version of `key` that appears to a writer to come from the future. That
+    /// happens if it was written while the writer's own write had been in flight for longer than the clock skew bound.
+    /// The writer then cannot tell whether its write was ever visible.
     pub(crate) fn is_overtaken(&self, key: usize, bound: Option<Hlc>) -> bool {
         bound.is_some_and(|bound| self.newest.get(&key).is_some_and(|newest| *newest > bound))
     }
 
-    /// A write that one node hands to another arrives; `counter` is its number with the first.
+    /// Records the arrival of a forwarded write. `counter` is its request number at the forwarding node.
     pub(crate) fn handed(&mut self, (from, to): (usize, usize), counter: u64, op: Option<u32>) {
         if self.cut.is_some() && self.is_forgetful {
             let highest = self.handed.entry((from, to)).or_default();
@@ -115,18 +119,19 @@ impl Available {
         }
     }
 
-    /// Whether a write has reached a home behind itself or a later one, which that home may have forgotten: then it cannot tell
-    /// it from one that it has done, and calls it unknown.
+    /// Returns whether a write reached a replica after a duplicate or a later write, which the replica may have evicted
+    /// from its deduplication table. The replica then cannot tell whether it already ran the write, and reports an
+    /// unknown outcome.
     pub(crate) fn may_be_forgotten(&self, op: u32) -> bool {
         self.late.contains(&op)
     }
 
-    /// How such a request was answered.
+    /// Checks the response to a request that had to be served.
     pub(crate) fn answered(node: usize, outcome: &Outcome) -> Judgement {
         let why = match outcome {
-            Outcome::Unknown => "cannot say whether it has done it",
+            Outcome::Unknown => "returned an unknown outcome",
             Outcome::Unavailable(Unavailable::Behind) => return Ok(()),
-            Outcome::Unavailable(_) | Outcome::Overloaded { .. } => "refuses",
+            Outcome::Unavailable(_) | Outcome::Overloaded { .. } => "refused it",
             Outcome::Values(_)
             | Outcome::Missing
             | Outcome::Stored
@@ -134,12 +139,14 @@ impl Available {
             | Outcome::Unmet { .. }
             | Outcome::Refused(_) => return Ok(()),
         };
-        let words = format!("{} reaches all that this request needs, and {why}: {outcome:?}", node_name(node));
+        let words =
+            format!("{} can reach all replicas that the request needs, but {why}: {outcome:?}", node_name(node));
         broken(Property::Available, words)
     }
 }
 
-/// Whether its faults are all that a plan has in store: a node rightly refuses for a wrong clock, a late answer or a lack of room too.
+/// Returns whether the listed faults are the only adversity in `plan`. A node may also rightly refuse a request because
+/// of a wrong clock, a slow reply or overload.
 fn is_plain(plan: &Plan) -> bool {
     let shape = &plan.shape;
     shape.service.is_none()
@@ -159,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_side_must_serve_what_it_has_copies_for_while_the_cut_lasts() {
-        // Nodes 0 and 1 on one side, 2 to 4 on the other; regions are {0, 2, 4} and {1, 3}.
+        // Nodes 0 and 1 are on one side, 2 to 4 on the other. The regions are {0, 2, 4} and {1, 3}.
         let cut = Cut { from: 100, to: 200, side: vec![true, true, false, false, false] };
         let mut available = Available { cut: Some(cut), regions: 2, ..Available::default() };
         let facts = KeyFacts {
@@ -179,11 +186,17 @@ mod tests {
         assert!(!must(1, Need::Homes(3), true) && must(4, Need::Homes(3), true));
         let [one, local, each] = Regional::ALL.map(Need::Regional);
         assert_eq!([must(0, one, false), must(0, local, false), must(3, local, false)], [true, false, true]);
-        assert!(!must(1, one, false) && !must(3, each, false), "no copy of its region, and not of each");
+        assert!(
+            !must(1, one, false) && !must(3, each, false),
+            "neither a local replica nor a quorum in each region is reachable"
+        );
         for now in [99, 200] {
             assert!(!available.must_serve(now, 4, &facts, two, false), "{now}");
         }
-        assert!(!Available::default().must_serve(150, 4, &facts, two, false), "more goes wrong, or nothing");
+        assert!(
+            !Available::default().must_serve(150, 4, &facts, two, false),
+            "nothing is required unless a partition is the only fault"
+        );
         let refused = Outcome::Unavailable(Unavailable::Silent { have: 1, need: 2 });
         assert!(Available::answered(0, &refused).is_err() && Available::answered(0, &Outcome::Unknown).is_err());
         assert!(Available::answered(0, &Outcome::Missing).is_ok());

@@ -1,7 +1,8 @@
-//! D1 to D5: what holds of a chain while it lives, long before a client could notice.
+//! Chain replication invariants, checked while the chain runs and before a client could notice a violation.
 //!
-//! What everybody is said to have is on the disk of each member, in one order. Whoever serves under a new epoch holds all that was
-//! acknowledged under those before. And whoever answers a read alone is a member by all that anybody has read of the cluster.
+//! An update reported as committed is on every member's disk, in the same order. A node that serves in a new epoch
+//! holds every write acknowledged in earlier epochs. A node that serves a local read is a chain member in the latest
+//! configuration that any node has applied.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::cluster::ClusterState;
@@ -13,9 +14,9 @@ type Place = (GroupId, PartitionId);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Chains {
-    /// Of each chain who serves under the latest epoch that any node acts by; nodes count from 0.
+    /// For each chain, the latest epoch that any node has applied and its serving members, as zero-based node indexes.
     serving: BTreeMap<Place, (Epoch, Vec<usize>)>,
-    /// Of each key the place of the last acknowledged write, and which operation that was.
+    /// For each key, the chain position of the last acknowledged write, and its operation.
     acknowledged: BTreeMap<usize, (u64, u32)>,
 }
 
@@ -34,7 +35,7 @@ impl Chains {
         }
     }
 
-    /// Whether nobody knows of a later epoch.
+    /// Returns whether no node has applied a later epoch.
     pub(crate) fn is_latest(&self, place: Place, epoch: Epoch) -> bool {
         self.serving.get(&place).is_none_or(|(latest, _)| epoch >= *latest)
     }
@@ -44,7 +45,7 @@ impl Chains {
         *last = (*last).max((place, op));
     }
 
-    /// Up to which place a key's writes were acknowledged.
+    /// Returns the chain position of the last acknowledged write to `key`.
     pub(crate) fn last_acknowledged(&self, key: usize) -> u64 {
         self.acknowledged.get(&key).map_or(0, |(place, _)| *place)
     }
@@ -52,27 +53,35 @@ impl Chains {
     pub(super) fn answers_alone(&self, node: usize, place: Place) -> Judgement {
         match self.serving.get(&place) {
             Some((epoch, serving)) if !serving.contains(&node) => {
-                let words =
-                    format!("{} answers a read alone, and was left out of the chain at {epoch}", node_name(node));
+                let words = format!(
+                    "{} served a local read although it is not in the chain as of epoch {epoch}",
+                    node_name(node)
+                );
                 broken(Property::MembersAlone, words)
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// The last member says that everybody has an update; this one does not, or has another in its place.
+    /// Reports that the tail declared an update committed although another member lacks it or holds a different one at
+    /// that position.
     pub(super) fn lacks(&self, says: usize, lacks: usize, place: u64) -> Judgement {
         let (says, lacks) = (node_name(says), node_name(lacks));
-        broken(Property::DurableAck, format!("{says} says that the chain has update {place}, and {lacks} does not"))
+        broken(
+            Property::DurableAck,
+            format!("{says} reports chain update {place} as committed, but {lacks} does not hold it"),
+        )
     }
 
-    /// A node serves a key from now on, and holds of it what was written up to a place.
+    /// Checks a node that starts to serve `key` and holds its updates up to position `held`.
     pub(super) fn serves(&self, node: usize, key: usize, held: u64) -> (Judgement, Option<u32>) {
         let Some((place, op)) = self.acknowledged.get(&key).filter(|(place, _)| *place > held) else {
             return (Ok(()), None);
         };
-        let words =
-            format!("{} serves a key of which it holds update {held}, and {place} was acknowledged", node_name(node));
+        let words = format!(
+            "{} serves a key for which it holds update {held}, but update {place} was acknowledged",
+            node_name(node)
+        );
         (broken(Property::NoLostAck, words), Some(*op))
     }
 }

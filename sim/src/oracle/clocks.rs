@@ -1,20 +1,22 @@
-//! A4: a node's clock never goes back, not across restarts either, and never runs away from the node's own wall. And new
-//! writes are stamped only by a wall that a majority may have agreed with.
+//! Clock oracle: a node's hybrid logical clock (HLC) never goes back, even across restarts, and stays close to the
+//! node's own wall clock. New writes get timestamps only from a wall clock that a majority may have agreed with.
 //!
-//! The bound: the largest wall reading so far, the allowed drift, one tick for each stamp given out, and for each boot
-//! the millisecond of ticks that its lease adds while the wall stands behind.
+//! The upper bound on the HLC is the largest wall-clock reading so far, plus the allowed drift, plus one tick per
+//! timestamp issued, plus one millisecond of ticks per process start (which the timestamp lease adds while the wall
+//! clock is behind).
 //!
-//! One exception: a clock that has run away may go back to its wall, once for each time that its node has said so before,
-//! under a wall that can be trusted, and for good. From then on it is bound by the walls that it has read since, after a
-//! crash too.
+//! There is one exception. An HLC that has run far ahead may be reset to the wall clock, once for each reset that the
+//! node has announced, and only if that wall clock can be trusted. The reset is permanent: from then on, even after a
+//! crash, the bound uses only later wall-clock readings.
 //!
-//! Clocks promise something across nodes as well: whoever has heard of a clock that was not far ahead stamps later than
-//! that one showed. So of two writes, the later by a node that the first one had come to, the later wins, however wrong walls
+//! Across nodes, a node that has received an HLC value that was not far ahead must issue larger timestamps. So if a
+//! write reached a node before that node issued a second write, the second write wins, however wrong the wall clocks
 //! are.
 //!
-//! Whom a wall agreed with no oracle can know: answers take time, and silence takes no trust away. What it can know is
-//! that walls which have never been near each other have never agreed. A node keeps what it was told against its monotonic
-//! clock, so one whose monotonic clock drifts takes walls for near that were so at another time.
+//! The oracle cannot know which peers a wall clock actually agreed with, because replies take time and silence does not
+//! revoke trust. It does know that wall clocks that were never close have never agreed. A node stores its peers'
+//! readings relative to its monotonic clock, so if that clock drifts, it may consider wall clocks close that were close
+//! only at another time.
 
 use super::property::{Judgement, Property, broken};
 use super::ttl::Walls;
@@ -28,9 +30,9 @@ const TICKS_PER_BOOT: u64 = 1_000_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Clocks {
     drift_max: u64,
-    /// The fewest members that a majority has been one of: trust that was won then lasts.
+    /// The smallest cluster size seen so far. Trust gained from a majority of that size persists.
     members: usize,
-    /// How old a reading of a peer's wall may be when it comes.
+    /// The maximum age of a peer's wall-clock reading on arrival.
     age_max: i64,
     nodes: Vec<Seen>,
 }
@@ -39,24 +41,25 @@ pub(crate) struct Clocks {
 struct Seen {
     last: u64,
     wall_max_ticks: u64,
-    /// The largest wall reading ever, whatever was set back since.
+    /// The largest wall-clock reading ever, regardless of resets.
     wall_ever_ticks: u64,
     allowance: u64,
-    /// The largest clock that it has heard of and had to follow, in this boot and since it was set back.
+    /// The largest HLC value that the node has received and had to adopt, since its last start or reset.
     heard: Hlc,
-    /// It may go back so far, as its node has said; and the largest wall reading since then.
+    /// An announced reset: the lowest value the HLC may go back to, and the largest wall-clock reading since the
+    /// announcement.
     back: Option<(u64, u64)>,
     wall: WallTime,
-    /// When it was read last, in true time.
+    /// The real time at which the clocks were last read.
     at: u64,
     stands: Stand,
-    /// Every way in which its wall has stood, in steps of [`Clocks::step`].
+    /// Every offset that the wall clock has had, in units of [`Clocks::step`].
     stood: BTreeSet<Stand>,
-    /// How far its monotonic clock was ahead of the true time, at least and at most, in the same steps.
+    /// The minimum and maximum lead of the monotonic clock over real time, in the same units.
     drifted: Option<(i64, i64)>,
 }
 
-/// How far a wall is ahead of the node's own monotonic clock, and of the true time.
+/// The lead of a wall clock over the node's monotonic clock and over real time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Stand {
     lead: i64,
@@ -68,12 +71,12 @@ impl Clocks {
         Self { drift_max, members: founders, age_max: age_max as i64, nodes: vec![Seen::default(); nodes] }
     }
 
-    /// Some node counts so many members.
+    /// Records that some node has applied a configuration with `members` members.
     pub(crate) fn configured(&mut self, members: usize) {
         self.members = members.min(self.members);
     }
 
-    /// Ways in which a wall stands are told apart by this much.
+    /// Returns the granularity with which wall-clock offsets are distinguished.
     fn step(&self) -> i64 {
         (self.drift_max / 8).max(1) as i64
     }
@@ -83,7 +86,7 @@ impl Clocks {
         self.nodes[node].heard = Hlc::ZERO;
     }
 
-    /// A node has acted on a message that was sent when a clock showed this.
+    /// Records that `node` processed a message that carried the HLC value `clock`.
     pub(crate) fn heard(&mut self, node: usize, read: Now, clock: Hlc) {
         let is_near = clock <= Hlc::of_wall(read.wall).later_by(Duration::from_micros(self.drift_max / 2));
         if is_near {
@@ -91,31 +94,38 @@ impl Clocks {
         }
     }
 
-    /// A node stamps a write.
+    /// Checks that a new timestamp is larger than every HLC value that the node had to adopt.
     pub(crate) fn follows(&self, node: usize, stamp: Hlc) -> Judgement {
         let heard = self.nodes[node].heard;
         if stamp > heard {
             return Ok(());
         }
         let (stamp, heard) = (stamp.as_ticks(), heard.as_ticks());
-        broken(Property::StampsFollow, format!("a write was stamped {stamp} by a node that had heard of {heard}"))
+        broken(
+            Property::StampsFollow,
+            format!("a write got timestamp {stamp} from a node that had already received clock value {heard}"),
+        )
     }
 
-    /// A node stamps a write. `by_wall`: by its clock, not as the successor of what a majority holds.
+    /// Records that `node` issued a timestamp, and checks that its wall clock can be trusted. `by_wall_clock` is false
+    /// if the timestamp is instead the successor of the version that a majority holds.
     pub(crate) fn stamped(&mut self, node: usize, by_wall: bool) -> Judgement {
         self.nodes[node].allowance += 1;
         if !by_wall || self.may_be_trusted(node) {
             return Ok(());
         }
-        broken(Property::TrustedStamps, "a write was stamped by a wall that no majority was ever near")
+        broken(
+            Property::TrustedStamps,
+            "a write got its timestamp from a wall clock that was never close to those of a majority",
+        )
     }
 
-    /// Stamps above this are too far ahead for the node's wall.
+    /// Returns the limit above which timestamps are too far ahead of the node's wall clock.
     pub(crate) fn bound(&self, node: usize) -> Hlc {
         Hlc::of_wall(self.nodes[node].wall).later_by(Duration::from_micros(self.drift_max))
     }
 
-    /// What walls would show now if each stood to the true time as any of them ever has.
+    /// Returns the range that wall clocks could show now, given every offset from real time that any of them has had.
     pub(crate) fn walls(&self, node: usize) -> Walls {
         let (now, step) = (self.nodes[node].at as i64, self.step());
         let offs = self.nodes.iter().flat_map(|seen| &seen.stood).map(|stand| stand.off.saturating_mul(step));
@@ -124,20 +134,21 @@ impl Clocks {
         Walls { least: wall(least), most: wall(most) }
     }
 
-    /// The true time at which a node's clocks were read last.
+    /// Returns the real time at which the node's clocks were last read.
     pub(crate) fn now(&self, node: usize) -> u64 {
         self.nodes[node].at
     }
 
-    /// The wall of a node, as it was read last.
+    /// Returns the node's last wall-clock reading.
     pub(crate) fn wall(&self, node: usize) -> Hlc {
         Hlc::of_wall(self.nodes[node].wall)
     }
 
-    /// Whether a majority may have agreed with the node's wall since it stands as it does.
+    /// Returns whether a majority may have agreed with the node's wall clock since its last jump.
     fn may_be_trusted(&self, node: usize) -> bool {
         let own = &self.nodes[node];
-        // A quarter of the drift each for agreement and for what is no step, two steps for rounding.
+        // Allow a quarter of the drift bound each for agreement and for changes too small to be a jump, plus two units
+        // for rounding.
         let (same, near) = (2 + 2, 2 + 2 + self.age_max / self.step() + 1);
         let (slowest, fastest) = own.drifted.unwrap_or_default();
         let since = own.stood.iter().filter(|stand| (stand.lead - own.stands.lead).abs() <= same);
@@ -149,14 +160,15 @@ impl Clocks {
         })
     }
 
-    /// A new life of a node owes nothing to the one before; and an older copy of its disk has leased stamps by the walls of its
-    /// time, which may have been set back since.
+    /// Resets the bounds for a new incarnation, which need not continue the old one's clock. An older copy of the disk
+    /// may hold a timestamp lease based on wall-clock readings from before a reset, so the largest reading ever
+    /// applies.
     pub(crate) fn reborn(&mut self, node: usize) {
         let seen = &mut self.nodes[node];
         (seen.last, seen.wall_max_ticks, seen.back) = (0, seen.wall_ever_ticks, None);
     }
 
-    /// Somebody reads a node's clocks.
+    /// Records a reading of the node's clocks at real time `at`.
     pub(crate) fn read(&mut self, node: usize, at: u64, read: Now) {
         let step = self.step();
         let seen = &mut self.nodes[node];
@@ -174,7 +186,7 @@ impl Clocks {
         }
     }
 
-    /// What a node's clock shows after an input.
+    /// Checks the node's HLC value after it has handled an input.
     pub(crate) fn shows(&mut self, node: usize, at: u64, read: Now, clock: Hlc) -> Judgement {
         self.read(node, at, read);
         let drift_max_ticks = self.drift_max.saturating_mul(1_000);
@@ -191,18 +203,21 @@ impl Clocks {
             }
         }
         if ticks < seen.last {
-            let words = format!("the clock went back from {} to {ticks}", seen.last);
+            let words = format!("the hybrid logical clock went back from {} to {ticks}", seen.last);
             return broken(Property::ClockForward, words);
         }
         seen.last = ticks;
         let limit = seen.wall_max_ticks.saturating_add(drift_max_ticks).saturating_add(seen.allowance);
         if ticks > limit {
-            return broken(Property::ClockForward, format!("the clock shows {ticks}, above its bound {limit}"));
+            return broken(
+                Property::ClockForward,
+                format!("the hybrid logical clock is at {ticks}, above its bound of {limit}"),
+            );
         }
         Ok(())
     }
 
-    /// A node says that its clock has run away and goes back.
+    /// Checks a node's announcement that its HLC has run ahead and will be reset.
     pub(crate) fn set_back(&mut self, node: usize, read: Now) -> Judgement {
         let is_trusted = self.may_be_trusted(node);
         let wall = Hlc::of_wall(read.wall).as_ticks();
@@ -211,8 +226,10 @@ impl Clocks {
             self.nodes[node].back = Some((wall, wall));
             return Ok(());
         }
-        let why = if is_trusted { "that it was near to" } else { "that no majority was ever near" };
-        let words = format!("the clock goes back from {} to a wall {why}", self.nodes[node].last);
+        let why =
+            if is_trusted { "that it was already close to" } else { "that was never close to those of a majority" };
+        let words =
+            format!("the hybrid logical clock is being reset from {} to a wall clock {why}", self.nodes[node].last);
         broken(Property::ClockForward, words)
     }
 }
@@ -235,18 +252,18 @@ mod tests {
         let shows = |clocks: &mut Clocks, wall, clock| clocks.shows(0, wall, read(wall), ticks(clock));
         assert!(shows(&mut clocks, 10, 10_000).is_ok());
         assert!(shows(&mut clocks, 3, 10_001).is_ok());
-        assert!(shows(&mut clocks, 3, 10_000).is_err(), "it went back");
+        assert!(shows(&mut clocks, 3, 10_000).is_err(), "the clock went back");
         assert!(shows(&mut clocks, 3, 510_000).is_ok());
-        assert!(shows(&mut clocks, 3, 510_001).is_err(), "it ran away");
+        assert!(shows(&mut clocks, 3, 510_001).is_err(), "the clock exceeded its bound");
         clocks.booted(0);
         assert!(shows(&mut clocks, 3, 1_510_000).is_ok());
-        // Set back, once and for good.
+        // A reset is allowed once and is permanent.
         assert!(clocks.set_back(0, read(4)).is_ok());
-        assert!(shows(&mut clocks, 4, 1_510_000).is_ok(), "not durable yet");
+        assert!(shows(&mut clocks, 4, 1_510_000).is_ok(), "the reset is not durable yet");
         assert!(shows(&mut clocks, 4, 5_000).is_ok());
-        assert!(shows(&mut clocks, 4, 4_999).is_err(), "that was told once");
-        assert!(clocks.set_back(0, read(4)).is_err(), "it had not run away");
-        assert!(shows(&mut clocks, 4, 1_510_000).is_err(), "it is back where it was");
+        assert!(shows(&mut clocks, 4, 4_999).is_err(), "only one reset was announced");
+        assert!(clocks.set_back(0, read(4)).is_err(), "the clock had not run ahead");
+        assert!(shows(&mut clocks, 4, 1_510_000).is_err(), "the clock returned to its value before the reset");
     }
 
     #[test]
@@ -264,6 +281,6 @@ mod tests {
         assert!(clocks.set_back(0, read(0)).is_err());
         assert!(clocks.stamped(0, false).is_ok());
         show(&mut clocks, 1, 3_000, HOUR);
-        assert!(clocks.stamped(0, true).is_ok(), "two of three");
+        assert!(clocks.stamped(0, true).is_ok(), "two of three wall clocks agree");
     }
 }

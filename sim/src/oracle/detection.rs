@@ -1,8 +1,10 @@
-//! E7: whoever has died is missed within a bound, nobody is given up who is there, and what was refuted never returns.
+//! Failure detection oracle: a crashed member is declared dead within a bound, a live member is not, and a refuted
+//! claim never returns.
 //!
-//! The last holds in every run. How soon members must agree can be said only where messages are prompt and one thing goes wrong at a
-//! time: of such a plan follow *spans*, in each of which every member must take exactly one for gone, or nobody. A short pause and one
-//! broken link end no span: refutation and questions through others are there for these.
+//! The last property holds in every run. The first two can be bounded only if messages are fast and faults occur one at
+//! a time. Such a plan is divided into *spans*, in each of which every member must consider either exactly one member
+//! dead, or none. A short pause or one broken link does not end a span, because refutation and indirect probes should
+//! mask those.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::types::id::NodeId;
@@ -11,16 +13,18 @@ use quorate_traces::{CrashPoint, Fault, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Periods after a start or a cut until all see each other and ask at their usual pace: local health comes down from 8 by one with each
-/// answer, which takes 9 + 8 + … + 2 = 44 of them, and goes up again with each denial.
+/// The number of probe periods after a start or a partition until all members see each other and probe at the normal
+/// rate. The local health score drops from 8 by one per acknowledgement, which takes 9 + 8 + … + 2 = 44 periods, and
+/// rises again with each refutation.
 pub(crate) const RECOVERED: u64 = 80;
-/// The same after a short pause, which costs one or two steps of health.
+/// The recovery time, in probe periods, after a short pause, which costs one or two points of local health.
 pub(crate) const SHAKEN: u64 = 12;
-/// A pause of so many periods is short: a suspect has four to speak up.
+/// The longest pause, in probe periods, that counts as short. A suspect has four periods to refute the suspicion.
 pub(crate) const PAUSE_MAX: u64 = 2;
 
-/// Periods until all have given up a member that has died: the last of a round may have been the first of the round before; then one
-/// without an answer, four of suspicion, and the rest for others to confirm it.
+/// Returns the number of probe periods until all members have declared a crashed member dead: up to two rounds until it
+/// is probed (it may be first in one round and last in the next), one period without a reply, four of suspicion, and
+/// the rest for confirmation by others.
 pub(crate) fn missed_within(members: u32) -> u64 {
     2 * u64::from(members) + 6
 }
@@ -29,9 +33,9 @@ pub(crate) fn missed_within(members: u32) -> u64 {
 pub(crate) struct Presence {
     members: usize,
     spans: Vec<Span>,
-    /// Who takes whom for gone.
+    /// Pairs of an observer and a member that it considers dead.
     missed: BTreeSet<(usize, usize)>,
-    /// The last that each process has said of each member.
+    /// The last state that each process has gossiped about each member.
     said: BTreeMap<(usize, NodeId), (Rank, Word)>,
 }
 
@@ -39,7 +43,7 @@ pub(crate) struct Presence {
 struct Span {
     from: u64,
     until: u64,
-    /// Who is dead, and from when on all must know.
+    /// The crashed member, and the time by which all others must know.
     dead: Option<(usize, u64)>,
 }
 
@@ -49,7 +53,7 @@ impl Presence {
         Self { members: plan.shape.cluster.nodes as usize, spans, ..Self::default() }
     }
 
-    /// The run leaves its plan.
+    /// Disables the timing checks, because the run has deviated from its plan.
     pub(crate) fn unplanned(&mut self) {
         self.spans.clear();
     }
@@ -59,7 +63,7 @@ impl Presence {
         self.said.retain(|(by, _), _| *by != node);
     }
 
-    /// A member gives another up, or sees it again: neither too late nor wrongly.
+    /// Records that `by` declares `node` dead or alive, and checks that this is neither late nor wrong.
     pub(crate) fn finds(&mut self, at: u64, by: usize, node: usize, is_gone: bool) -> Judgement {
         self.at(at)?;
         match is_gone {
@@ -69,12 +73,12 @@ impl Presence {
         self.at(at)
     }
 
-    /// Somebody who takes another for gone, and whom.
+    /// Returns a member that considers another dead, and that other member.
     pub(crate) fn missed(&self) -> Option<(usize, usize)> {
         self.missed.first().copied()
     }
 
-    /// Whether members believe what is true by now.
+    /// Checks that the members' views at time `at` are correct.
     pub(crate) fn at(&self, at: u64) -> Judgement {
         let Some(&Span { from, dead, .. }) = self.spans.iter().find(|span| (span.from..span.until).contains(&at))
         else {
@@ -91,7 +95,7 @@ impl Presence {
                 let (by, dead) = (node_name(by), node_name(dead));
                 broken(
                     Property::DetectionBound,
-                    format!("{dead} died {} µs ago, and {by} has not given it up", at - from),
+                    format!("{dead} crashed {} µs ago, but {by} has not declared it dead", at - from),
                 )
             }
         }
@@ -99,17 +103,17 @@ impl Presence {
 
     pub(crate) fn wrongly_missed(by: usize, node: usize) -> Judgement {
         let (by, node) = (node_name(by), node_name(node));
-        broken(Property::NoFlapping, format!("{node} has been there for long, and {by} takes it for gone"))
+        broken(Property::NoFlapping, format!("{node} has long been reachable, but {by} considers it dead"))
     }
 
-    /// A member passes on what it knows of others.
+    /// Checks that the membership updates that `by` gossips never go back to an older state.
     pub(crate) fn says(&mut self, by: usize, rumours: &[Rumour]) -> Judgement {
         for &Rumour { of, rank, presence, .. } in rumours {
             let word = (rank, presence);
             if let Some(before) = self.said.insert((by, of), word).filter(|before| *before > word) {
                 return broken(
                     Property::NoFlapping,
-                    format!("{} says {word:?} of {of} after {before:?}", node_name(by)),
+                    format!("{} gossips {word:?} about {of} after the newer {before:?}", node_name(by)),
                 );
             }
         }
@@ -117,7 +121,8 @@ impl Presence {
     }
 }
 
-/// Whether clocks are true, members stay the same, and a question through others is answered well within its third of a period.
+/// Returns whether clocks do not drift, membership is fixed, and an indirect probe is answered well within its third of
+/// a period.
 fn is_prompt(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let Latency::Uniform { max, .. } = net.latency else { return false };
@@ -131,14 +136,14 @@ fn is_prompt(plan: &Plan) -> bool {
         && plan.directives.is_empty()
 }
 
-/// What must be believed when, up to the first fault of which that cannot be said.
+/// Computes the spans of a plan, up to the first fault whose effect on the members' views cannot be predicted.
 fn spans(plan: &Plan) -> Vec<Span> {
     let (period, members) = (plan.shape.patience.probe, plan.shape.cluster.nodes);
     let after = |at: u64, periods: u64| at.saturating_add(period.saturating_mul(periods));
     let heal_at = plan.shape.phases.heal_at;
     let mut faults: Vec<&FaultRecord> = plan.faults.iter().filter(|record| record.at < heal_at).collect();
     faults.sort_by_key(|record| record.at);
-    // From when on all see each other, and from when on they ask at their usual pace.
+    // The time from which all members see each other, and the time from which they probe at the normal rate.
     let (mut from, mut steady) = (after(0, RECOVERED), after(0, RECOVERED));
     let mut spans = Vec::new();
     for (number, &&FaultRecord { at, ref fault }) in faults.iter().enumerate() {
@@ -160,7 +165,7 @@ fn spans(plan: &Plan) -> Vec<Span> {
                 spans.extend((at >= steady).then_some(Span { from: at, until, dead }));
                 back
             }
-            // Machines come back one after the other.
+            // Machines restart one after another.
             Fault::PowerLoss { down, .. } => at.saturating_add(down.saturating_mul(members.into())),
             Fault::Partition { until, .. } | Fault::Pause { until, .. } => until,
             _ => return spans,
@@ -191,9 +196,9 @@ mod tests {
         let spans = vec![Span { from: 100, until: 300, dead: Some((2, 200)) }];
         let mut presence = Presence { members: 3, spans, ..Presence::default() };
         assert!(presence.finds(150, 0, 2, true).is_ok());
-        assert!(presence.clone().finds(200, 1, 2, true).is_err(), "too late");
-        assert!(presence.clone().finds(160, 0, 1, true).is_err(), "it is there");
+        assert!(presence.clone().finds(200, 1, 2, true).is_err(), "detected too late");
+        assert!(presence.clone().finds(160, 0, 1, true).is_err(), "the member is alive");
         assert!(presence.finds(199, 1, 2, true).is_ok() && presence.at(299).is_ok());
-        assert!(presence.finds(250, 1, 2, false).is_err(), "the dead do not come back");
+        assert!(presence.finds(250, 1, 2, false).is_err(), "a crashed member must not be considered alive again");
     }
 }

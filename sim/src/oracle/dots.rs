@@ -1,5 +1,5 @@
-//! A1: no two write events of a key share a dot, one version has one content, and no two processes of one life speak
-//! under the same boot.
+//! Checks that no two writes of a key share a dot, that each version has exactly one content, and that no two processes
+//! of one incarnation use the same boot number.
 
 use super::property::{Broken, Judgement, Property, broken, node_name, show};
 use crate::table::Table;
@@ -8,16 +8,16 @@ use quorate_core::types::version::{Actor, Dot, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The last dot of each actor, and what each version was written with.
+/// Tracks the last dot of each actor and the content of each version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Dots {
     last: Vec<(Actor, u64)>,
     contents: Table<BTreeMap<Version, u64>>,
-    /// Versions of keys that came with a second content.
+    /// The key and version of each write that appeared with a second content.
     doubled: BTreeSet<(usize, Version)>,
-    /// Dots that were given out again.
+    /// Dots that were assigned more than once.
     reused: BTreeSet<Dot>,
-    /// For each node the life and boot that its messages named last, and which process said so.
+    /// For each node, the process that last sent a message, with the incarnation and boot number that it used.
     spoke: Vec<Option<(u32, Incarnation, Boot)>>,
 }
 
@@ -32,7 +32,7 @@ impl Dots {
         }
     }
 
-    /// A coordinator chose a version: its actor's dots only rise.
+    /// Records a version assigned by a coordinator, and checks that its actor's dots strictly increase.
     pub(crate) fn chosen(&mut self, version: Version) -> Judgement {
         let dot = version.dot;
         match self.last.iter_mut().find(|(actor, _)| *actor == dot.actor) {
@@ -40,29 +40,31 @@ impl Dots {
             Some((_, last)) if *last < dot.sequence => *last = dot.sequence,
             Some((_, last)) => {
                 self.reused.insert(dot);
-                let words = format!("{} was chosen although its actor had used dot {last} before", show(version));
+                let words = format!("{} was assigned although its actor had already used dot {last}", show(version));
                 return broken(Property::UniqueDots, words);
             }
         }
         Ok(())
     }
 
-    /// A home is to merge this content under this version.
+    /// Records that a replica is about to merge `content` under `version`, and checks that the version has no other
+    /// content.
     pub(crate) fn written(&mut self, key: usize, version: Version, content: u64) -> Judgement {
         let before = *self.contents[key].entry(version).or_insert(content);
         if before == content {
             return Ok(());
         }
         self.doubled.insert((key, version));
-        broken(Property::UniqueDots, format!("{} stands for two different contents", show(version)))
+        broken(Property::UniqueDots, format!("{} has two different contents", show(version)))
     }
 
-    /// Whether a write of this version has written a value.
+    /// Returns whether `version` wrote a value rather than a tombstone.
     pub(crate) fn is_value(&self, key: usize, version: Version) -> bool {
         self.contents[key].get(&version).is_some_and(|content| *content != 0)
     }
 
-    /// A process of a node speaks under a life and a boot. One whose disk was `harmed` may not know better.
+    /// Checks the incarnation and boot number in a message from `process`. A node whose disk is damaged may repeat a
+    /// boot number.
     pub(crate) fn spoke(&mut self, node: usize, process: u32, now: (Incarnation, Boot), harmed: bool) -> Judgement {
         let (incarnation, boot) = now;
         if self.spoke.len() <= node {
@@ -73,17 +75,18 @@ impl Dots {
         if !repeats || harmed {
             return Ok(());
         }
-        let words = format!("{} speaks under boot {} again after a restart", node_name(node), boot.0);
+        let words = format!("{} reuses boot number {} after a restart", node_name(node), boot.0);
         broken(Property::UniqueDots, words)
     }
 
-    /// A version was chosen that does not bury what its writer had seen. No disk excuses that.
+    /// Reports a version that does not supersede its writer's context. Disk faults do not excuse this.
     pub(crate) fn buries_nothing(seen: &Summary, version: Version) -> Judgement {
-        let words = format!("a writer had seen {} and was given {}, which buries nothing", show(seen), show(version));
+        let words =
+            format!("a write with context {} was assigned {}, which does not supersede it", show(seen), show(version));
         broken(Property::NothingVanishes, words).map_err(|broken| Broken { leans_on_disks: false, ..broken })
     }
 
-    /// Whether a version has come with two contents, or its name was given to two writes.
+    /// Returns whether `version` appeared with two contents, or its dot was assigned to two writes.
     pub(crate) fn is_doubled(&self, key: usize, version: Version) -> bool {
         self.doubled.contains(&(key, version)) || self.reused.contains(&version.dot)
     }
@@ -111,6 +114,6 @@ mod tests {
         assert!(!dots.is_doubled(0, version(5, 1)));
         assert!(dots.written(0, version(5, 1), 12).is_err());
         assert!(dots.is_doubled(0, version(5, 1)) && !dots.is_doubled(0, version(6, 3)));
-        assert!(dots.is_doubled(0, version(6, 2)), "its name was given to another write as well");
+        assert!(dots.is_doubled(0, version(6, 2)), "its dot was also assigned to another write");
     }
 }

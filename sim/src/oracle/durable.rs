@@ -1,10 +1,11 @@
-//! B3: what is reported or acknowledged is durable, on as many homes as were asked for.
+//! Durability oracle: every version that a node reports is on its disk, and every acknowledged write is durable on as
+//! many replicas as required.
 //!
-//! The truth about durability is the disk's, not the node's. This oracle notes each operation that a node hands to its
-//! log, how many of them each sealed batch takes along, and believes them durable when the simulated disk has carried
-//! out that batch's sync. What a node reports before that is a lie, even if no crash ever finds it out.
+//! The simulated disk, not the node, is the source of truth. The oracle records each operation that a node submits to
+//! its WAL and how many operations each sealed batch contains, and considers them durable once the disk has completed
+//! that batch's sync. Reporting them earlier is a violation, even if no crash ever exposes it.
 //!
-//! Across a restart: what was durable is there again (A3, B6), unless damage to that disk was injected.
+//! After a restart, everything that was durable must be recovered, unless damage was injected into that disk.
 
 use super::observation::Written;
 use super::property::{Judgement, Property, broken, node_name, show};
@@ -16,29 +17,30 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Durable {
     nodes: usize,
-    /// For each key and node what its disk holds.
+    /// The contents of the disks, for each key and node.
     disks: Table<Held>,
-    /// What nodes hold of keys in the place of homes, by node and key.
+    /// The versions that nodes hold as fallback replicas, by node and key.
     hints: BTreeMap<(usize, usize), Summary>,
-    /// What they held so when their disks were lost.
+    /// The versions that fallback replicas held when their disks were lost.
     lost_hints: BTreeMap<(usize, usize), Summary>,
     logs: Vec<LogTruth>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Held {
-    /// What is there.
+    /// The versions on disk now.
     now: Summary,
-    /// And all that ever was: harm on purpose takes nothing back from what was promised before.
+    /// All versions that were ever on disk. Injected damage does not invalidate earlier acknowledgements.
     ever: Summary,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct LogTruth {
-    /// What the operations in the log's memory write, oldest first; those of the batch in flight come first.
+    /// The writes of each operation that is not yet durable, oldest first. The operations of the batch in flight come
+    /// first.
     waiting: VecDeque<Vec<(u32, Written)>>,
     in_flight: usize,
-    /// Writes that are on the disk and that the node's storage may say now that it has minted.
+    /// Durable writes whose dot assignment the node's storage may now report.
     minted: BTreeSet<(u32, Version)>,
 }
 
@@ -54,29 +56,29 @@ impl Durable {
         }
     }
 
-    /// What a node's disk holds of a key.
+    /// Returns the versions of `key` on the disk of `node`.
     pub(crate) fn held(&self, node: usize, key: usize) -> &Summary {
         &self.disks[key * self.nodes + node].now
     }
 
-    /// All that a node's disk ever held of a key.
+    /// Returns all versions of `key` that were ever on the disk of `node`.
     pub(crate) fn ever_held(&self, node: usize, key: usize) -> &Summary {
         &self.disks[key * self.nodes + node].ever
     }
 
-    /// A node handed an operation to its log, with these writes of keys among its steps.
+    /// Records that `node` submitted an operation with these key writes to its WAL.
     pub(crate) fn submitted(&mut self, node: usize, writes: Vec<(u32, Written)>) {
         self.logs[node].waiting.push_back(writes);
     }
 
-    /// A batch with so many of the oldest operations is on its way to the disk.
+    /// Records that a batch of the oldest `records` operations is being written to disk.
     pub(crate) fn sealed(&mut self, node: usize, records: u32) {
         let log = &mut self.logs[node];
         log.in_flight = records as usize;
-        assert!(log.in_flight <= log.waiting.len(), "a batch holds what was submitted");
+        assert!(log.in_flight <= log.waiting.len(), "a batch can contain only submitted operations");
     }
 
-    /// The disk has carried out the sync of the batch in flight. Returns the keys that the node keeps no more.
+    /// Records that the disk has synced the batch in flight. Returns the keys that the batch dropped from the node.
     pub(crate) fn synced(&mut self, node: usize) -> Vec<usize> {
         let mut vacated = Vec::new();
         let count = std::mem::take(&mut self.logs[node].in_flight);
@@ -103,18 +105,23 @@ impl Durable {
         held.ever.join(summary);
     }
 
-    /// A node's storage says that it has minted a write, and holds this now.
+    /// Checks that a write is durable when the node's storage reports that it assigned its dot, and records that the
+    /// disk now holds `held`.
     pub(crate) fn minted(&mut self, node: usize, key: usize, version: Version, held: &Summary) -> Judgement {
         if self.logs[node].minted.remove(&(key as u32, version)) {
             self.holds(node, key, held);
             return Ok(());
         }
-        let words = format!("{} calls {} minted, which is not on its disk", node_name(node), show(version));
+        let words = format!(
+            "{} reports that it assigned and stored {}, which is not on its disk",
+            node_name(node),
+            show(version)
+        );
         broken(Property::DurableAck, words)
     }
 
-    /// Everything that was not durable is gone: a crash, or a full disk. Returns the keys that the node was about to clear: they
-    /// may be gone all the same.
+    /// Discards all operations that were not durable, after a crash or a full disk. Returns the keys that the node was
+    /// about to drop, since they may be gone anyway.
     pub(crate) fn forgotten(&mut self, node: usize) -> Vec<usize> {
         let log = std::mem::take(&mut self.logs[node]);
         let is_cleared = |(key, written): (u32, Written)| matches!(written, Written::Vacated).then_some(key as usize);
@@ -123,24 +130,25 @@ impl Durable {
         cleared
     }
 
-    /// A node reports something as stored or found.
+    /// Checks that a version that `node` reports as stored or read is on its disk.
     pub(crate) fn reported(&self, node: usize, key: usize, summary: &Summary) -> Judgement {
         if self.held(node, key).covers(summary) {
             return Ok(());
         }
         let (name, held) = (node_name(node), self.held(node, key));
-        broken(Property::DurableAck, format!("{name} shows {}, but its disk holds {}", show(summary), show(held)))
+        broken(Property::DurableAck, format!("{name} reports {}, but its disk holds {}", show(summary), show(held)))
     }
 
-    /// Nodes that hold a write in the place of homes.
+    /// Returns the nodes that hold `write` as fallback replicas.
     pub(crate) fn keepers(&self, key: usize, write: &Summary) -> impl Iterator<Item = usize> + '_ {
         let write = write.clone();
         let of_key = self.hints.iter().filter(move |((_, of), held)| *of == key && held.covers(&write));
         of_key.map(|((node, _), _)| *node)
     }
 
-    /// A coordinator acknowledged a write of a key as durable on `needed` of its homes, and as many of those that it
-    /// moves to. Which homes it has follows from the change that the coordinator has heard of last: `sets` are all so far.
+    /// Checks that an acknowledged write is durable on `needed` of the key's replicas and, during a move, on as many of
+    /// its new replicas. The replica set depends on the coordinator's epoch, so any of `sets`, the replica sets so far,
+    /// may satisfy the check.
     pub(crate) fn acknowledged<'a>(
         &self,
         key: usize,
@@ -155,21 +163,23 @@ impl Durable {
             new => have(old).min(have(new)),
         };
         let have = sets.map(both).max().unwrap_or(0);
-        // Others count only where the answer says so. Harm on purpose takes nothing back from what they had said before.
+        // Fallback replicas count only as far as the response says. Injected damage does not invalidate their earlier
+        // acknowledgements.
         let lost = self.lost_hints.iter().filter(|((_, of), held)| *of == key && held.covers(write)).count();
         let others = (self.keepers(key, write).count() + lost).min(usize::from(hints));
         if have + others >= usize::from(needed) {
             return Ok(());
         }
         let words = format!(
-            "{} was acknowledged as durable on {needed} homes, others standing in for {hints} of them; {have} homes and \
-             {others} others have it on disk",
+            "{} was acknowledged as durable on {needed} replicas, {hints} of them fallbacks, but only {have} \
+             replicas and {others} fallbacks have it on disk",
             show(write)
         );
         broken(Property::DurableAck, words)
     }
 
-    /// A node has recovered, and its disk holds this of a key. `damaged`: its disk was harmed on purpose.
+    /// Checks that the versions `found` after recovery include everything that was durable. `damaged` is true if damage
+    /// was injected into the disk.
     pub(crate) fn recovered(&mut self, node: usize, key: usize, found: &Summary, damaged: bool) -> Judgement {
         let held = &mut self.disks[key * self.nodes + node];
         let before = std::mem::replace(&mut held.now, found.clone());
@@ -178,15 +188,15 @@ impl Durable {
             return Ok(());
         }
         let (name, before) = (node_name(node), show(&before));
-        broken(Property::NothingVanishes, format!("{name} had {before} on disk and recovered {}", show(found)))
+        broken(Property::NothingVanishes, format!("{name} had {before} on disk but recovered {}", show(found)))
     }
 
-    /// A disk is lost, or counts as lost.
+    /// Records that the disk of `node` is lost, or is treated as lost.
     pub(crate) fn lost(&mut self, node: usize) {
         (node..self.disks.len()).step_by(self.nodes).for_each(|at| self.disks[at].now = Summary::ABSENT);
         let lost: Vec<_> = self.hints.keys().copied().filter(|&(keeper, _)| keeper == node).collect();
         for at in lost {
-            let held = self.hints.remove(&at).expect("it was just seen");
+            let held = self.hints.remove(&at).expect("the key was just listed");
             self.lost_hints.entry(at).or_default().join(&held);
         }
         self.forgotten(node);
@@ -219,10 +229,13 @@ mod tests {
             durable.synced(node);
         }
         let moving = || std::iter::once((&[0, 1, 2][..], &[1, 2, 3][..]));
-        assert!(durable.acknowledged(0, moving(), &write(5), (2, 0)).is_err(), "one of the new homes has it");
+        assert!(
+            durable.acknowledged(0, moving(), &write(5), (2, 0)).is_err(),
+            "only one of the new replicas has the write"
+        );
         assert!(
             durable.acknowledged(0, settled(&[0, 1, 2]).chain(moving()), &write(5), (2, 0)).is_ok(),
-            "it began before"
+            "the write may have started before the move"
         );
         durable.submitted(3, vec![(0, joined(5))]);
         durable.sealed(3, 1);
@@ -241,8 +254,11 @@ mod tests {
         }
         durable.synced(0);
         assert!(durable.reported(0, 0, &write(5)).is_ok());
-        assert!(durable.reported(0, 0, &write(9)).is_err(), "it was not in the batch");
-        assert!(durable.acknowledged(0, settled(&[0, 1, 2]), &write(5), (2, 0)).is_err(), "one disk has it");
+        assert!(durable.reported(0, 0, &write(9)).is_err(), "the write was not in the batch");
+        assert!(
+            durable.acknowledged(0, settled(&[0, 1, 2]), &write(5), (2, 0)).is_err(),
+            "only one disk has the write"
+        );
         durable.synced(1);
         assert!(durable.acknowledged(0, settled(&[0, 1, 2]), &write(5), (2, 0)).is_ok());
     }
@@ -257,7 +273,7 @@ mod tests {
         durable.forgotten(0);
         assert!(durable.recovered(0, 0, &write(5), false).is_ok());
         assert!(durable.recovered(0, 0, &write(4), false).is_err());
-        durable.recovered(0, 0, &write(7), false).unwrap_or_else(|_| panic!("more than was known is welcome"));
-        assert!(durable.recovered(0, 0, &write(1), true).is_ok(), "its disk was harmed");
+        durable.recovered(0, 0, &write(7), false).unwrap_or_else(|_| panic!("recovering a newer version is allowed"));
+        assert!(durable.recovered(0, 0, &write(1), true).is_ok(), "the disk was damaged");
     }
 }

@@ -1,19 +1,21 @@
-//! A majority of the voters that hear each other has a leader soon, without waiting for the rest.
+//! Election liveness: a connected majority of voters elects a leader within a bound, without waiting for the other
+//! voters.
 //!
-//! How soon can be said only where messages and disks are prompt. So this is demanded of plans in which the network alone has failed
-//! before, and the last fault is the death of one of three or more.
+//! A bound exists only if messages and disks are fast. The property is therefore checked only for plans whose last
+//! fault crashes one of three or more nodes, and whose earlier faults affect only the network.
 
 use super::property::{Judgement, Property, broken};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 
-/// In times that a voter waits for its leader: two until that is missed, and then twenty elections of which few are split.
+/// The bound, in election timeouts: two to notice that the leader is gone, then twenty elections, few of which have
+/// split votes.
 pub(crate) const ELECTED_WITHIN: u64 = 24;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Elects {
-    /// Between these times some voter has to answer a leader; absent once one has.
+    /// The interval in which some voter must acknowledge a leader. `None` once one has.
     span: Option<(u64, u64)>,
 }
 
@@ -22,17 +24,17 @@ impl Elects {
         Self { span: span(plan).filter(|_| is_prompt(plan)) }
     }
 
-    /// A voter says something, at that true time.
+    /// Records a Raft message that a voter sends at real time `at`, and checks the deadline.
     pub(super) fn says(&mut self, at: u64, said: &ConfigLogMessage) -> Judgement {
         self.at(at)?;
         self.span.take_if(|(from, _)| at >= *from && matches!(said, ConfigLogMessage::Heard { .. }));
         Ok(())
     }
 
-    /// Time passes, though voters may say nothing at all.
+    /// Checks the deadline. Also called as time passes, because the voters may send nothing at all.
     pub(super) fn at(&self, at: u64) -> Judgement {
         let Some((from, until)) = self.span.filter(|(_, until)| at > *until) else { return Ok(()) };
-        let words = format!("all voters but one have heard each other for {} µs, and have no leader", until - from);
+        let words = format!("all voters but one have been connected for {} µs without electing a leader", until - from);
         broken(Property::Liveness, words)
     }
 }
@@ -45,12 +47,12 @@ fn span(plan: &Plan) -> Option<(u64, u64)> {
     };
     let is_over = |record: &FaultRecord| {
         let kinds = [FaultKind::Filter, FaultKind::LeaderCut, FaultKind::Partition];
-        // A founding needs everybody, and is done by then.
+        // Bootstrap needs every node, so faults must start after it has finished.
         kinds.contains(&record.fault.kind()) && record.at >= founded(plan) && record.fault.until() <= Some(at)
     };
     let after = |times: u64| at.saturating_add(plan.shape.patience.election.saturating_mul(times));
     let stays_down = after(ELECTED_WITHIN) <= at.saturating_add(down).min(plan.shape.phases.heal_at);
-    // A leader whose time is over may still be answered at first.
+    // At first, voters may still acknowledge messages from the old leader.
     (at >= founded(plan) && stays_down && before.iter().all(is_over)).then(|| (after(3), after(ELECTED_WITHIN)))
 }
 
@@ -58,7 +60,7 @@ fn founded(plan: &Plan) -> u64 {
     plan.shape.patience.introduce.saturating_mul(4)
 }
 
-/// Whether clocks are true, members stay the same, and a vote takes a small part of an election.
+/// Returns whether clocks do not drift, membership is fixed, and a vote takes a small fraction of the election timeout.
 fn is_prompt(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.patience.election / 50);

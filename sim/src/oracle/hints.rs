@@ -1,28 +1,29 @@
-//! C1: what a node keeps for homes that are away has a bound in bytes, and half of it for each of them.
+//! Checks that a node's hint storage is bounded in bytes, and that no single hint target uses more than half of the
+//! limit.
 //!
-//! Counted on its disk, whatever it has counted itself and however often it has started since.
+//! The bytes are counted on disk, independently of the node's own accounting and of restarts.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::row::RowValue;
 use std::collections::BTreeMap;
 
-/// What a note is reckoned to take beside its key.
+/// The size charged for a key-only hint, in addition to its key.
 const NOTE_BYTES: usize = 32;
 
-/// Bytes on the disk of one node.
+/// The hint bytes on the disk of one node.
 #[derive(Debug, Default)]
 pub(crate) struct HintBytes {
-    /// Of notes, by the home that has missed something.
+    /// The bytes of key-only hints, by hint target.
     notes: BTreeMap<NodeId, usize>,
-    /// Of keys and values that it keeps in the place of homes.
+    /// The bytes of keys and values that the node holds as a fallback replica.
     records: usize,
 }
 
 impl HintBytes {
-    /// A note is named by its home, a byte for its kind, and its key.
+    /// Counts a key-only hint. Its row name consists of the target node, one byte for its kind, and the key.
     pub(crate) fn note(&mut self, name: &[u8]) {
-        let (home, rest) = name.split_first_chunk().expect("a note names its home");
+        let (home, rest) = name.split_first_chunk().expect("a hint's row name starts with its target");
         *self.notes.entry(NodeId(u32::from_be_bytes(*home))).or_default() += NOTE_BYTES + rest.len() - 1;
     }
 
@@ -33,8 +34,10 @@ impl HintBytes {
     pub(super) fn fit(&self, node: usize, bytes_max: usize) -> Judgement {
         let (name, all) = (node_name(node), self.records + self.notes.values().sum::<usize>());
         let words = match self.notes.iter().find(|(_, bytes)| **bytes > bytes_max / 2) {
-            _ if all > bytes_max => format!("{name} keeps {all} bytes for others, and has room for {bytes_max}"),
-            Some((home, bytes)) => format!("{name} keeps {bytes} bytes for {home}, more than half of its {bytes_max}"),
+            _ if all > bytes_max => format!("{name} stores {all} bytes of hints, above its limit of {bytes_max}"),
+            Some((home, bytes)) => {
+                format!("{name} stores {bytes} bytes of hints for {home}, more than half of its limit of {bytes_max}")
+            }
             None => return Ok(()),
         };
         broken(Property::HintBound, words)

@@ -1,9 +1,10 @@
-//! B1: the history of every linearizable key has an order that explains all answers. The checker judges.
+//! Linearizability oracle: runs the history checker on every linearizable key.
 //!
-//! Its online judge is told of each call as it begins and ends, and vouches for each answer at once. Where it does not,
-//! because the answer is illegal or because equal values leave it in doubt, the checker judges the history of that key so
-//! far, as a whole, and so at each answer from then on: a run stops at its first illegal return, with words and with as
-//! few operations as it takes. The online judge goes by versions, too: what it calls illegal may be an order of values.
+//! The online checker is given each invocation and response, and verifies each response immediately. If it cannot,
+//! because the response is illegal or because repeated values make it ambiguous, the full checker examines the key's
+//! whole history, then and at every later response. A run therefore stops at its first illegal response, with an
+//! explanation and a minimal set of operations. The online checker also uses versions, so it may reject a history whose
+//! values alone are linearizable.
 
 use super::property::{Property, Violation};
 use crate::history::{Ending, OpRecord};
@@ -16,37 +17,37 @@ use quorate_core::types::version::Version;
 use quorate_traces::Do;
 use serde::{Deserialize, Serialize};
 
-/// States that a search may look at per key before it answers "unknown".
+/// The number of states that a search may visit per key before it returns "unknown".
 const STATES_MAX: u64 = 2_000_000;
 
-/// The judge that listens.
+/// The online linearizability checker.
 ///
-/// What it knows follows from the calls in the order in which it was told of them. Only that order is saved with a run:
-/// whoever loads one lets a new judge hear everything again.
+/// Its state follows from the order of its input events, so a snapshot saves only that order. After loading, the events
+/// are replayed into a new checker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Linear {
     told: Table<Told, 256>,
-    /// Keys for whose answers the online judge does not vouch any more.
+    /// Keys whose responses the online checker can no longer verify.
     #[serde(skip)]
     in_doubt: Vec<u32>,
-    /// One for each key, so that clones share those that hear nothing new.
+    /// One checker per key, so that clones share those that receive no new events.
     #[serde(skip)]
     judges: Table<checker::Online, 4>,
 }
 
-/// What became of an operation.
+/// An event in the lifetime of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Told {
-    /// A client asks for it.
+    /// The client invoked the operation.
     Began { op: u32 },
-    /// Its version was chosen; of several only the first is told.
+    /// A version was assigned. If there are several, only the first is used.
     Chose { op: u32 },
-    /// Its client knows how it ended.
+    /// The client learned the outcome.
     Ended { op: u32 },
 }
 
 impl Told {
-    /// Of which operation.
+    /// Returns the operation that the event belongs to.
     pub(crate) fn op(self) -> u32 {
         let (Self::Began { op } | Self::Chose { op } | Self::Ended { op }) = self;
         op
@@ -63,12 +64,12 @@ impl Linear {
         Self { told: Table::default(), in_doubt: Vec::new(), judges: Table::of(listener(), keys) }
     }
 
-    /// All that was told, to be told once more. Nothing is known until it has been.
+    /// Resets the checker and returns all events so far, for the caller to replay.
     pub(crate) fn forget(&mut self, keys: usize) -> Vec<Told> {
         std::mem::replace(self, Self::new(keys)).told.iter().copied().collect()
     }
 
-    /// A client asks for an operation.
+    /// Records the invocation of an operation.
     pub(crate) fn began(&mut self, op: u32, record: &OpRecord) {
         self.told.push(Told::Began { op });
         if !self.is_in_doubt(record.key) {
@@ -77,7 +78,7 @@ impl Linear {
         }
     }
 
-    /// A version was chosen for an operation; of several only the first is told.
+    /// Records the version assigned to an operation. If there are several, the caller passes the first.
     pub(crate) fn chose(&mut self, op: u32, key: u32, version: Option<Version>) {
         self.told.push(Told::Chose { op });
         if let (Some(version), false) = (version, self.is_in_doubt(key)) {
@@ -85,7 +86,7 @@ impl Linear {
         }
     }
 
-    /// The client of an operation knows how it ended.
+    /// Records and verifies the outcome of an operation.
     pub(crate) fn ended(&mut self, op: u32, record: &OpRecord) {
         self.told.push(Told::Ended { op });
         if self.is_in_doubt(record.key) {
@@ -94,7 +95,7 @@ impl Linear {
         let key = KeyId(record.key);
         let mut operation = operation_of(record, ClientId(record.client), key);
         if (record.what, record.ending) == (Do::Get, Ending::Ok) {
-            // What reads the initial value says so.
+            // A read of the initial state gets the absent version explicitly.
             operation = operation.with_version(version_of(record.version.unwrap_or(Version::ABSENT)));
         }
         let judge = &mut self.judges[record.key as usize];
@@ -103,7 +104,7 @@ impl Linear {
         }
     }
 
-    /// Any of the three, from what is known of the operation by now.
+    /// Replays one event, using the operation's current record.
     pub(crate) fn hear(&mut self, told: Told, record: &OpRecord, chosen: Option<Version>) {
         match told {
             Told::Began { op } => self.began(op, record),
@@ -112,21 +113,22 @@ impl Linear {
         }
     }
 
-    /// Whether the answers of a key have to be judged as a whole.
+    /// Returns whether the history of `key` needs a full check.
     pub(crate) fn is_in_doubt(&self, key: u32) -> bool {
         self.in_doubt.contains(&key)
     }
 }
 
-/// The history of the keys for which `wanted` says so, as the checker and the history files have it.
+/// Converts the operations on the keys that `wanted` selects to the checker's history format. Also returns their
+/// operation numbers.
 fn history_of(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> (checker::History, Vec<u32>) {
     let mut history = checker::History::new();
     let mut numbers = Vec::with_capacity(ops.len());
-    // A read without an answer says nothing.
+    // A read without a response carries no information.
     let says = |record: &&OpRecord| {
         let is_told = match record.what {
             Do::Get => record.ending == Ending::Ok,
-            // One that fails for another reason than what it found never happened.
+            // A compare-and-set that failed for any reason other than a mismatch never took place.
             Do::Swap => record.ending != Ending::Failed || record.found.is_some(),
             Do::Put | Do::Delete | Do::Expire => true,
         };
@@ -170,7 +172,7 @@ fn operation_of(record: &OpRecord, client: ClientId, key: KeyId) -> Operation {
 
 fn value_of(bytes: &[u8]) -> checker::Value {
     match bytes.first() {
-        // All bytes are equal if each is equal to the next: one comparison of memory.
+        // All bytes are equal if each equals the next, which takes a single memory comparison.
         Some(&byte) if bytes.len() > 64 && bytes[1..] == bytes[..bytes.len() - 1] => {
             checker::Value::Fill { byte, len: bytes.len() as u32 }
         }
@@ -178,7 +180,7 @@ fn value_of(bytes: &[u8]) -> checker::Value {
     }
 }
 
-/// A version in the fourteen bytes that the checker keeps without allocating: hybrid time and the end of the dot.
+/// Encodes a version in the 14 bytes that the checker stores inline: the HLC timestamp and the low bits of the dot.
 fn version_of(version: Version) -> checker::Value {
     let mut bytes = [0; 14];
     bytes[..8].copy_from_slice(&version.hlc.as_ticks().to_be_bytes());
@@ -187,7 +189,7 @@ fn version_of(version: Version) -> checker::Value {
     checker::Value::bytes(&bytes)
 }
 
-/// Judges the keys for which `wanted` says so. `Err(())` where the budget ended first.
+/// Checks the full history of the keys that `wanted` selects. Returns `Err(())` if the search budget ran out.
 pub(crate) fn judge(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> Result<Option<Violation>, ()> {
     let (history, numbers) = history_of(ops, keys, wanted);
     let report = checker::check_history(&history, &checker::Options::deterministic(STATES_MAX));
@@ -195,7 +197,7 @@ pub(crate) fn judge(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool)
         Verdict::Ok => Ok(None),
         Verdict::Unknown => Err(()),
         Verdict::Violation => {
-            let first = report.first_violation(&history).expect("a violation says what it is");
+            let first = report.first_violation(&history).expect("a violation verdict comes with a violation");
             let ops: Vec<u32> = first.operations.iter().map(|&id| numbers[id as usize]).collect();
             let at = first.operations.iter().map(|&id| history.operation(id).invoke).max().unwrap_or(0);
             Ok(Some(Violation {
@@ -261,7 +263,7 @@ mod tests {
         assert!(violation.ops.contains(&3));
     }
 
-    /// Tells of four operations one after the other: after how many of them the key is in doubt.
+    /// Feeds four operations in sequence. Returns the index of the first one after which the key needs a full check.
     fn tell(linear: &mut Linear, ops: &[OpRecord]) -> Option<usize> {
         (0..4).position(|op| {
             let record = &ops[op as usize];
@@ -289,7 +291,10 @@ mod tests {
 
             let mut saved: Linear = postcard::from_bytes(&postcard::to_allocvec(&linear).unwrap()).unwrap();
             let told = saved.forget(1);
-            assert!(told.len() == 12 && !saved.is_in_doubt(0), "nothing is known before it is told again");
+            assert!(
+                told.len() == 12 && !saved.is_in_doubt(0),
+                "a loaded checker is empty until its events are replayed"
+            );
             for told in told {
                 saved.hear(told, &ops[told.op() as usize], ops[told.op() as usize].version);
             }

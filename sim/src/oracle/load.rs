@@ -1,7 +1,7 @@
-//! G1: a node takes in no more of its clients' writes at a time than it has room for.
+//! Checks that the bytes of client writes in flight at a node never exceed its limit.
 //!
-//! Counted from outside: what was taken in and is not answered. Of a write that nobody waits for any more it is not known when
-//! it ends, so it is left out.
+//! The count is kept outside the node, from the writes that it has accepted and not yet answered. Abandoned writes are
+//! left out, because the oracle cannot tell when they finish.
 
 use super::property::{Judgement, Property, broken, node_name};
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Load {
     bytes_max: u64,
-    /// Bytes of keys and values, for each call and node.
+    /// The key and value bytes of each write in flight, by call and node.
     open: BTreeMap<(usize, usize), u64>,
-    /// All of them together, for each node.
+    /// The total bytes in flight, by node.
     taken: BTreeMap<usize, u64>,
 }
 
@@ -21,7 +21,7 @@ impl Load {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// A node has begun a write of so many bytes.
+    /// Records that `node` accepted a write of `bytes` bytes, and checks its limit.
     pub(crate) fn taken(&mut self, node: usize, call: usize, bytes: u64) -> Judgement {
         let before = self.open.insert((call, node), bytes).unwrap_or_default();
         let all = self.taken.entry(node).or_default();
@@ -31,18 +31,18 @@ impl Load {
             return Ok(());
         }
         let (name, most) = (node_name(node), self.bytes_max);
-        broken(Property::BoundedLoad, format!("{name} works on writes of {all} bytes, and has room for {most}"))
+        broken(Property::BoundedLoad, format!("{name} has {all} bytes of writes in flight, above its limit of {most}"))
     }
 
-    /// It has answered, or nobody waits for it.
+    /// Records that `call` was answered or abandoned.
     pub(crate) fn over(&mut self, call: usize) {
         while let Some((&(open, node), &bytes)) = self.open.range((call, 0)..(call + 1, 0)).next() {
             self.open.remove(&(open, node));
-            *self.taken.get_mut(&node).expect("what is open was taken") -= bytes;
+            *self.taken.get_mut(&node).expect("every open call is counted in its node's total") -= bytes;
         }
     }
 
-    /// A process begins, with nothing to do.
+    /// Records that `node` has started, with no writes in flight.
     pub(crate) fn booted(&mut self, node: usize) {
         self.open.retain(|(_, busy), _| *busy != node);
         self.taken.remove(&node);

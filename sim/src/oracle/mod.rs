@@ -1,38 +1,38 @@
-//! What must be true, whatever goes wrong: one file per promise.
+//! Oracles: the properties that must hold under any faults, one file per property.
 //!
-//! Oracles watch the run from outside. They believe no node: what is durable they learn from the simulated disks, what
-//! was promised from the plan, what was answered from the clients. The cheap ones look after every event at what it
-//! touched; the others when the run ends. The first that is broken ends the run. All that they learn is [`Seen`], and
-//! routing.rs says who looks at what; operations.rs does that for the steps of a client's operation.
+//! Oracles observe a run from outside and trust no node. They learn what is durable from the simulated disks, what is
+//! required from the plan, and what was answered from the clients. Cheap checks run after every event, on the state
+//! that it touched; the others run at the end. The first violation ends the run. All input arrives as a [`Seen`]:
+//! routing.rs dispatches it to the oracles, and operations.rs does so for the steps of a client operation.
 //!
-//! | file | promise |
+//! | file | property |
 //! |---|---|
-//! | dots.rs | A1: no two write events share a name, no name has two contents |
-//! | clocks.rs | A4: a clock never goes back, across restarts too, and never runs away from its wall; trusted walls alone stamp |
-//! | quorums.rs | B2: a query reports every version whose store phase ended before it began |
-//! | ends.rs | a value ends when it was said, and not before |
-//! | durable.rs | B3: acknowledged means durable on as many homes as were asked for; A3, B6 across restarts |
-//! | monotonic.rs | B4: quorum reads never go back, and see what was acknowledged before; no acknowledged write is hidden by the future |
-//! | regions.rs | F1, F3: a region's quorum finds what another one of it, or one of every region, has acknowledged or shown |
-//! | available.rs | whoever asks on a side of a cut that has what a request needs is served |
-//! | answers.rs | B5: one effect per operation; every call is answered exactly once |
+//! | dots.rs | no two writes share a dot, and no dot has two contents |
+//! | clocks.rs | an HLC never goes back, even across restarts, and stays near the wall clock; only trusted wall clocks issue timestamps |
+//! | quorums.rs | a query phase reports every version whose store phase ended before it began |
+//! | ttl.rs | a value expires at its deadline, and not before |
+//! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
+//! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
+//! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
+//! | available.rs | a request succeeds on any side of a network partition that has the replicas it needs |
+//! | answers.rs | each operation takes effect at most once, and each call is answered exactly once |
 //! | epochs.rs | no client sees a stale epoch |
-//! | chains.rs | D1 to D5: what a chain is said to have all members have; who answers alone is a member |
-//! | load.rs | G1: no node takes in more writes at a time than it has room for |
-//! | hints.rs | C1: what is kept for homes that are away has its bound |
-//! | pace.rs | C4: what homes have missed is brought no faster than they have said |
-//! | traffic.rs | F4: no storm after everything was healed, and little is sent by who has nothing to do |
-//! | presence.rs | E7: the dead are missed in time, and nobody who is there |
-//! | copies.rs | E6: a new copy counts once it holds what its sources held |
-//! | leftovers.rs | E4, E5: nothing is taken in or kept that belongs elsewhere, or has ended |
-//! | votes.rs | D5: no vote while a leader counts on the voter |
-//! | elects.rs | a majority of voters that hears each other has a leader soon |
-//! | order.rs | D6, E1: one order of changes of the cluster, one leader for each term |
-//! | values.rs | no value that nobody wrote, no write both failed and visible; B6: what a home shows never goes back |
-//! | linear.rs | B1: histories of linearizable keys have an order |
-//! | honest.rs | a log calls nothing lost that is not, and no node stays out without a reason |
-//! | siblings.rs | H, of siblings: no value goes before somebody who has seen it writes again |
-//! | ledger.rs | H: what was acknowledged survives; C5: it comes to every home; A3, A5: it is the same everywhere in the end |
+//! | chains.rs | every chain member holds the committed updates; only members serve local reads |
+//! | load.rs | the bytes of writes in flight at a node are bounded |
+//! | hints.rs | hint storage is bounded |
+//! | pace.rs | missed writes are sent no faster than the receiver allows |
+//! | traffic.rs | no message storm after healing, and little traffic from idle nodes |
+//! | detection.rs | crashed nodes are detected in time, and live nodes are not declared dead |
+//! | copies.rs | a new replica is in sync only once it holds what its sources held |
+//! | leftovers.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
+//! | votes.rs | a voter grants no vote while a leader relies on its lease promise |
+//! | election.rs | a connected majority of voters elects a leader soon |
+//! | order.rs | cluster changes are totally ordered, and each term has at most one leader |
+//! | values.rs | every value read was written, failed writes are never visible, and a replica's version never decreases |
+//! | linear.rs | histories of linearizable keys are linearizable |
+//! | wal_loss.rs | the WAL reports no loss that did not happen, and no node is fenced without reason |
+//! | siblings.rs | a sibling disappears only when a write that saw it replaces it |
+//! | acked_writes.rs | acknowledged writes survive and reach every replica, and replicas converge |
 
 mod acked_writes;
 mod availability;
@@ -108,16 +108,16 @@ use values::Values;
 use votes::Votes;
 use wal_loss::Honest;
 
-/// All the oracles, and what they need to know of operations.
+/// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
-    /// Nodes that have started on a disk which had broken its word. What leans on disks is not demanded from then on, but for what
-    /// concerns the disk of another node alone.
+    /// Nodes that started on a disk that had silently lost durable data. Once there is one, properties that rely on
+    /// durability are no longer checked, except those that involve only another node's disk.
     deceived: BTreeSet<usize>,
-    /// A promise is broken: the run is over, and what is left of its last event is not judged.
+    /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
     ops: Table<Asked>,
-    /// Keys whose homes have changed.
+    /// The replica history of each key whose replica set has changed.
     moved: BTreeMap<usize, Moved>,
     dots: Dots,
     clocks: Clocks,
@@ -144,50 +144,52 @@ pub(crate) struct Oracles {
     pub(crate) chains: Chains,
 }
 
-/// An operation that has begun.
+/// The oracles' record of an operation that has started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Asked {
-    /// By which a plan knows it.
+    /// The operation's number in the plan.
     number: u32,
     key: u32,
-    /// When it began, in true time.
+    /// The start time, in real (simulated) time.
     invoke: u64,
-    /// Of its key and value, if it writes.
+    /// For a write, the size of its key and value.
     bytes: u64,
     what: Option<Do>,
-    /// The node that it asks first reaches all that it needs, and nothing else is wrong.
+    /// Whether the request must succeed: its first coordinator can reach all required replicas, and there is no other
+    /// fault.
     must_serve: bool,
-    /// Whose answers it waits for, and how many at least.
+    /// Which replicas must respond, and (`needed`) the minimum number of responses.
     need: Need,
     needed: u8,
-    /// Whom it asked first.
+    /// The coordinator of the first attempt.
     via: u32,
-    /// What its client had seen and says so.
+    /// The causal context that the client sent.
     context: Option<Summary>,
-    /// How long what it writes lasts, if not for ever.
+    /// The TTL of the written value, if it has one.
     lasts: Option<Lasts>,
-    /// What a read must see at least; and what because of its region.
+    /// The minimum that a read must return, and (`region_floor`) the minimum that its region requires.
     floor: Summary,
     near: Summary,
     ending: Option<Ending>,
-    /// So many copies of its key were lost while its answer was on the way: the homes that it speaks of may be these.
+    /// The number of the key's replicas that were lost while the response was in flight. The response may count those
+    /// replicas.
     lost: usize,
-    /// How often it was asked.
+    /// The number of attempts.
     calls: u32,
-    /// Versions above this were far ahead of its coordinator's wall when its own was chosen.
+    /// Timestamps above this were far ahead of the coordinator's wall clock when the operation's version was assigned.
     bound: Option<Hlc>,
 }
 
-/// Where a key has been kept since it left the homes of its founding.
+/// The replica sets of a key since it moved from its initial replicas.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Moved {
-    /// All that ever were its homes, in the order in which they came.
+    /// Every node that has been a replica of the key, in order of first appearance.
     homes: Vec<u32>,
-    /// Its homes after each change, and those that it moves to.
+    /// After each change, the current replicas and the replicas that the key is moving to.
     sets: Vec<(Vec<u32>, Vec<u32>)>,
 }
 
-/// Collects what is broken, each with the key and the operation that it is about.
+/// Collects violations, each with the key and operation it concerns.
 struct Docket(Vec<Broken>);
 
 impl Docket {
@@ -199,7 +201,7 @@ impl Docket {
 }
 
 impl Oracles {
-    /// For a run of a plan that asks for so many keys.
+    /// Creates the oracles for a run of `plan` that uses `keys` keys.
     pub(crate) fn new(plan: &Plan, keys: usize) -> Self {
         let Shape { cluster, patience, .. } = &plan.shape;
         let (founders, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
@@ -234,7 +236,7 @@ impl Oracles {
         }
     }
 
-    /// Something happened: who has to know learns of it, and what is broken by it comes back.
+    /// Passes an observation to the oracles that need it, and returns the violations it causes.
     pub(crate) fn see(&mut self, keys: &Keys, seen: Seen<'_>) -> Vec<Broken> {
         let mut docket = Docket(Vec::new());
         if !self.is_over {
@@ -249,17 +251,18 @@ impl Oracles {
         docket.0
     }
 
-    /// Whether a disk has broken its word unnoticed.
+    /// Returns whether a disk has lost durable data without being detected.
     pub(crate) fn is_deceived(&self) -> bool {
         !self.deceived.is_empty()
     }
 
-    /// Whether what leans on disks can be demanded still.
+    /// Returns whether a property is still checked. One that relies on disks is waived once a disk has lied.
     fn is_demanded(&self, leans_on_disks: bool) -> bool {
         !(leans_on_disks && self.is_deceived())
     }
 
-    /// A home's copy may be gone, and another one made in its place: nothing is demanded that no other home had.
+    /// Records that the data on `node` may be lost and rebuilt. Versions that no other replica held are no longer
+    /// required.
     fn forget_single_copies(&mut self, keys: &Keys, node: usize) {
         for key in 0..keys.len() {
             let homes = self.moved.get(&key).map_or(&keys[key].homes[..], |moved| &moved.homes);
@@ -289,7 +292,7 @@ impl Oracles {
         }
     }
 
-    /// The homes of a key are others from now on, or will be.
+    /// Records that the replica set of `key` has changed or is about to change.
     fn placed(&mut self, keys: &Keys, key: usize, old: Vec<u32>, new: Vec<u32>) {
         let founding = || Moved { homes: keys[key].homes.clone(), sets: Vec::new() };
         let moved = self.moved.entry(key).or_insert_with(founding);
@@ -318,17 +321,19 @@ impl Oracles {
         }
     }
 
-    /// A call that a living node has never answered, although nothing is left to do.
+    /// Reports a call that a live node never answered, although the run has become quiescent.
     fn over(&self, docket: &mut Docket) {
         if let Some(op) = self.answers.first_open() {
             let key = self.ops[op as usize].key as usize;
-            docket.enter(key, op, broken(Property::AnsweredOnce, "a client asked and was never answered"));
+            docket.enter(key, op, broken(Property::AnsweredOnce, "a client request was never answered"));
         }
     }
 
-    /// Whether homes hold the same of a key in the end. A version is given out twice only where disks lie, by a node that
-    /// was put back unnoticed; in any other run that alone breaks a promise. Of siblings such a node says as well that it has
-    /// seen all that it wrote, which it has not any more.
+    /// Checks that the replicas of a key are equal at the end of the run.
+    ///
+    /// A version can be assigned twice only if disks lie, by a node that was rolled back undetected; in any other run
+    /// that is a violation in itself. For siblings, such a node also claims to have seen all its own writes, although
+    /// it has lost some.
     fn converged(&self, key: usize, held: &[(usize, Option<&Record>)]) -> Judgement {
         let has_forgotten = |version: Version| {
             let is_replaced = || self.honest.was_replaced(version.dot.actor.node.0 as usize - 1);
@@ -337,42 +342,42 @@ impl Oracles {
         Ledger::converged(held, |version| self.dots.is_doubled(key, version) || has_forgotten(version))
     }
 
-    /// Somebody who takes another for gone, and whom.
+    /// Returns a node that considers another node dead, and that other node.
     pub(crate) fn missed(&self) -> Option<(usize, usize)> {
         self.presence.missed()
     }
 
-    /// Whether homes hold the same of a key.
+    /// Returns whether the replicas of `key` are equal.
     pub(crate) fn agree(&self, key: usize, held: &[(usize, Option<&Record>)]) -> bool {
         self.converged(key, held).is_ok()
     }
 
-    /// Whether the history of a key must have an order.
+    /// Returns whether the history of `key` must be linearizable.
     pub(crate) fn is_judged(&self, keys: &Keys, key: u32) -> bool {
         keys[key as usize].linearizable && self.is_demanded(Property::Linearizable.leans_on_disks())
     }
 
-    /// Whether the history of a key has to be judged as a whole.
+    /// Returns whether the history of `key` needs a full linearizability check.
     pub(crate) fn is_in_doubt(&self, key: u32) -> bool {
         !self.is_over && self.linear.is_in_doubt(key)
     }
 
-    /// The operation of a call, by the number that a plan knows; absent if there is no such call.
+    /// Returns the plan's number for the operation that `call` belongs to, or `None` if there is no such call.
     pub(crate) fn op_of_call(&self, call: usize) -> Option<u32> {
         self.answers.op_of_call(call).map(|op| self.number_of(op))
     }
 
-    /// The number by which a plan knows an operation.
+    /// Returns the plan's number for operation `op`.
     pub(crate) fn number_of(&self, op: u32) -> u32 {
         self.ops[op as usize].number
     }
 
-    /// The version that was chosen last for an operation.
+    /// Returns the version most recently assigned to `op`.
     pub(crate) fn version_of(&self, op: u32) -> Option<Version> {
         self.answers.versions_of(op).last()
     }
 
-    /// A run was loaded: its judge of histories hears again what it heard.
+    /// Rebuilds the online linearizability checker after a snapshot is loaded, by replaying its input events.
     pub(crate) fn hear_again(&mut self, keys: usize, record_of: impl Fn(u32) -> OpRecord) {
         for told in self.linear.forget(keys) {
             let chosen = self.answers.versions_of(told.op()).next();

@@ -1,7 +1,8 @@
-//! B4: a quorum read never goes back behind an earlier one, nor behind a write that was acknowledged before it began.
+//! Monotonic reads: a quorum read never returns less than an earlier quorum read, or than a write that was acknowledged
+//! before it began.
 //!
-//! A write acknowledged by W homes, or a read that made sure of R homes, binds every later read that asks more than
-//! N - W (or N - R) of them.
+//! A write acknowledged by W replicas, or a read confirmed by R replicas, constrains every later read of more than N -
+//! W (or N - R) replicas.
 
 use super::property::{Judgement, Property, broken, show};
 use crate::keys::KeyFacts;
@@ -9,8 +10,8 @@ use crate::table::Table;
 use quorate_core::types::version::{Hlc, Summary, Version};
 use serde::{Deserialize, Serialize};
 
-/// For each key and number of homes: what so many homes are known to hold. A key's list ends where nothing more is
-/// known.
+/// For each key and replica count, the versions that at least that many replicas are known to hold. A key's list ends
+/// at the highest count recorded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Monotonic(Table<Vec<Summary>>);
 
@@ -19,7 +20,7 @@ impl Monotonic {
         Self(Table::of(Vec::new(), keys))
     }
 
-    /// A write was acknowledged by so many homes, or a read at a majority or above returned.
+    /// Records that `replicas` replicas hold `seen`, after an acknowledged write or a read of at least a majority.
     pub(crate) fn settled(&mut self, key: usize, homes: u8, seen: &Summary) {
         let (known, homes) = (&mut self.0[key], usize::from(homes));
         if known.len() <= homes {
@@ -28,12 +29,13 @@ impl Monotonic {
         known[homes].join(seen);
     }
 
-    /// So many copies of a key were lost for good: what no more homes had than that may be gone with them.
+    /// Records that `copies` replicas of a key were permanently lost. Versions held by no more than that many replicas
+    /// may be gone.
     pub(crate) fn lost(&mut self, key: usize, copies: usize) {
         self.0[key].iter_mut().take(copies + 1).for_each(|known| *known = Summary::ABSENT);
     }
 
-    /// What a read that begins now and asks so many homes must see at least.
+    /// Returns the minimum that a read of `quorum` replicas must return if it starts now.
     pub(crate) fn floor(&self, key: usize, facts: &KeyFacts, asked: u8) -> Summary {
         let least = usize::from(facts.n().saturating_sub(asked)) + 1;
         let mut floor = Summary::ABSENT;
@@ -41,33 +43,37 @@ impl Monotonic {
         floor
     }
 
-    /// A write was acknowledged under this version by as many homes as `floor` was reckoned for. Nothing that had been
-    /// settled before it began may hide it, if that lies above `bound`: in the far future of its coordinator.
+    /// Checks that an acknowledged write is not hidden by a far-future version that was confirmed before the write
+    /// began. `floor` must be computed for the write's quorum size, and `bound` is where the coordinator's far future
+    /// begins.
     pub(crate) fn acknowledged(floor: &Summary, bound: Hlc, version: Version) -> Judgement {
         let hides = floor.newest();
         if hides <= version || hides.hlc <= bound {
             return Ok(());
         }
-        let words =
-            format!("the write of {version} was acknowledged, but {hides} was settled before it began and hides it");
+        let words = format!(
+            "the write of {version} was acknowledged, but is hidden by {hides}, which was confirmed before the \
+                 write began"
+        );
         broken(Property::HiddenAck, words)
     }
 
-    /// A read returned to somebody who had said what he has seen.
+    /// Checks that a read returned at least the context that its client sent.
     pub(crate) fn shown_again(known: &Summary, seen: &Summary) -> Judgement {
         if seen.covers(known) {
             return Ok(());
         }
-        let words = format!("a read returned {} to a client that had seen {}", show(seen), show(known));
+        let words = format!("a read returned {} to a client that had already seen {}", show(seen), show(known));
         broken(Property::SessionReads, words)
     }
 
-    /// A read returned.
+    /// Checks that a read returned at least `floor`.
     pub(crate) fn returned(floor: &Summary, seen: &Summary) -> Judgement {
         if seen.covers(floor) {
             return Ok(());
         }
-        let words = format!("a read returned {} although {} had been settled before it began", show(seen), show(floor));
+        let words =
+            format!("a read returned {} although {} was acknowledged or read before it began", show(seen), show(floor));
         broken(Property::MonotonicReads, words)
     }
 }
@@ -97,11 +103,11 @@ mod tests {
         let mut monotonic = Monotonic::new(1);
         monotonic.settled(0, 2, &seen(9));
         assert_eq!(monotonic.floor(0, &facts, 2), seen(9));
-        assert_eq!(monotonic.floor(0, &facts, 1), Summary::ABSENT, "one home may be the third");
+        assert_eq!(monotonic.floor(0, &facts, 1), Summary::ABSENT, "a read of one replica may reach the third");
         monotonic.settled(0, 3, &seen(4));
         assert_eq!(monotonic.floor(0, &facts, 1), seen(4));
         monotonic.lost(0, 2);
-        assert_eq!(monotonic.floor(0, &facts, 2), seen(4), "three homes had that");
+        assert_eq!(monotonic.floor(0, &facts, 2), seen(4), "three replicas held that version");
         monotonic.settled(0, 2, &seen(9));
         assert!(
             Monotonic::shown_again(&seen(9), &seen(8)).is_err() && Monotonic::shown_again(&seen(9), &seen(9)).is_ok()
@@ -110,7 +116,10 @@ mod tests {
         assert!(Monotonic::returned(&seen(9), &seen(9)).is_ok());
         let (bound, version) = (seen(8).newest().hlc, seen(5).newest());
         assert!(Monotonic::acknowledged(&seen(9), bound, version).is_err());
-        assert!(Monotonic::acknowledged(&seen(8), bound, version).is_ok(), "the order of clocks that are nearly right");
+        assert!(
+            Monotonic::acknowledged(&seen(8), bound, version).is_ok(),
+            "a version within the clock skew bound may hide a write"
+        );
         assert!(Monotonic::acknowledged(&seen(9), bound, seen(10).newest()).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! What happened, as oracles learn of it: they see this and nothing else of a run.
+//! Observations: the events from which the oracles learn about a run. They see nothing else.
 
 use super::garbage::Leftover;
 use super::hints::HintBytes;
@@ -17,173 +17,179 @@ use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
 use quorate_traces::Lasts;
 use serde::{Deserialize, Serialize};
 
-/// What a step does to a key.
+/// The effect of a storage step on a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Written {
-    /// What came is joined with what is there.
+    /// The incoming versions are merged with the stored record.
     Joined(Summary),
-    /// A write of this version becomes an event there, unless the key has too many values already.
+    /// A write with this version gets a dot and is added as a sibling, unless the key already has too many.
     Minted(Version),
-    /// What came is kept for homes by somebody who is none.
+    /// A fallback replica stores the incoming versions as a hint.
     Kept(Summary),
-    /// What was kept so is taken away.
+    /// A fallback replica deletes its hint.
     Dropped,
-    /// What a home held goes, since it is none any more.
+    /// A node deletes its record because it is no longer a replica.
     Vacated,
 }
 
-/// One thing that was seen. Nodes count from 0; keys, operations and calls are known by their numbers.
+/// One observation. Nodes are zero-based indexes; keys, operations and calls are identified by number.
 pub(crate) enum Seen<'a> {
-    /// A client begins an operation that waits for so many homes, or for others in their place, and carries this version as
-    /// seen. What it writes lasts so long.
+    /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
+    /// client's causal context and the TTL of the written value.
     Began { op: u32, record: &'a OpRecord, need: Need, is_sloppy: bool, context: Option<Summary>, lasts: Option<Lasts> },
-    /// A client makes a call for an operation; calls are numbered in this order.
+    /// A client sends a call (one attempt) for an operation. Calls are numbered in this order.
     Called { op: u32 },
     /// A call arrives at its node.
     Arrived { call: usize },
-    /// The node that had a call has died.
+    /// The node that was processing a call has crashed.
     Reset { call: usize },
-    /// A node learns that nobody waits for a call any more.
+    /// A node learns that the client has abandoned a call.
     Gone { call: usize },
-    /// An operation is over for its client: what it has seen of the key now, as far as it was told, and all values that it
-    /// read.
+    /// An operation has ended for its client, with the context that it received, if any, and all values that it read.
     Ended { op: u32, record: &'a OpRecord, seen: Option<Summary>, values: &'a [Bytes] },
 
-    /// A coordinator began a request for a call, and numbered it.
+    /// A coordinator started request number `counter` for a call.
     Taken { node: usize, call: usize, counter: u64 },
-    /// A coordinator of this process lets another node coordinate one of its writes, which is called so there.
+    /// A coordinator forwards one of its writes to another node, under the given request ID.
     Forwarded { node: usize, generation: u32, counter: u64, once: RequestId },
-    /// A coordinator began a request for a write that another one forwards.
+    /// A coordinator started a request for a forwarded write.
     TakenOver { node: usize, counter: u64, once: RequestId },
-    /// A node answers a call, and acts under this cluster.
+    /// A node answers a call. `cluster` is its current configuration.
     Answered { node: usize, call: usize, response: &'a ClientResponse, cluster: Option<&'a ClusterState> },
-    /// A node answers a call in the turn in which a home has told it of another epoch.
+    /// A node answers a call while handling a replica's epoch mismatch.
     AnsweredForEpochs { node: usize, call: usize, outcome: &'a Outcome },
-    /// A coordinator of this process chose a version for one of its requests.
+    /// A coordinator assigned a version to one of its requests.
     Chose { node: usize, generation: u32, counter: u64, key: usize, version: Version },
-    /// The version that a coordinator chose last for one of its requests will never be anybody's.
+    /// A coordinator withdrew the last version that it assigned to a request. That version will never be stored.
     Withdrew { node: usize, counter: u64, version: Version },
-    /// A phase of a register is complete, of that request of that node.
+    /// A phase of a register request is complete. `by` is the coordinator and its request counter.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
-    /// A write that a node hands to another arrives there.
+    /// A forwarded write arrives at its new coordinator.
     Handed { from: usize, to: usize, counter: u64 },
-    /// A home lets a node bring what it has missed.
+    /// A replica grants `node` a window for sending it missed writes.
     Granted { node: usize, home: usize },
-    /// That node brings one record, of so many bytes.
+    /// `node` sends the replica one record of `bytes` bytes.
     Brings { node: usize, home: usize, number: u64, bytes: u64 },
-    /// It hears that the record is there.
+    /// `node` receives the replica's acknowledgement of a record.
     Signed { node: usize, home: usize, number: u64 },
-    /// A node says that it stays out.
+    /// A node reports that it is fenced.
     StaysOut { node: usize, reason: BlankReason },
-    /// What a node's clocks show after an input, at this true time.
+    /// A node's clocks after it has handled an input, at real time `at`.
     Clock { node: usize, at: u64, read: Now, clock: Hlc },
-    /// A peer learns what a node's clocks show, at this true time.
+    /// A peer reads a node's clocks, at real time `at`.
     Read { node: usize, at: u64, read: Now },
-    /// A node has acted on what another told it when its clock showed this.
+    /// A node has processed a message that carried the HLC value `clock`.
     Heard { node: usize, read: Now, clock: Hlc },
-    /// A node says that its hybrid clock goes back, once that is durable.
+    /// A node announces that its HLC will be reset once the reset is durable.
     SetBack { node: usize, read: Now },
-    /// A process of a node sends a message under this life and boot.
+    /// A process sends a message with this incarnation and boot number.
     Spoke { node: usize, generation: u32, incarnation: Incarnation, boot: Boot },
 
-    /// A home is to merge this content of a key under this version.
+    /// A replica is about to merge this content of a key under this version.
     Merges { key: usize, version: Version, content: u64 },
-    /// A node handed an operation to its log, with these writes of keys among its steps.
+    /// A node submitted an operation with these key writes to its WAL.
     Logged { node: usize, writes: Vec<(u32, Written)> },
-    /// A batch with so many of the oldest operations is on its way to the disk.
+    /// A batch of the oldest `records` operations is being written to disk.
     Sealed { node: usize, records: u32 },
-    /// The disk has carried out the sync of the batch in flight.
+    /// The disk has synced the batch in flight.
     Synced { node: usize },
-    /// Everything of a node that was not durable is gone.
+    /// A node has lost everything that was not durable.
     Forgot { node: usize },
-    /// A node's storage says that it has minted a write, and what it holds of the key now.
+    /// A node's storage reports that it assigned a write's dot, and the versions it now holds for the key.
     Minted { node: usize, key: usize, version: Version, held: &'a Summary },
-    /// A node shows to others what it holds of a key.
+    /// A node reports to others the versions that it holds for a key.
     Shown { node: usize, key: usize, held: &'a Summary },
 
-    /// A node's disk is about to be harmed on purpose.
+    /// Damage is about to be injected into a node's disk.
     Harmed { node: usize },
-    /// What a node's disk holds of a key cannot be read any more.
+    /// A node's record of a key has become unreadable.
     Damaged { node: usize, key: usize },
-    /// A node counts on an older copy of its disk, although all but so many others remember more of it.
+    /// A node became a full member on a stale copy of its disk, although all but `vouchers` peers remember a later
+    /// state of it.
     CountsOnCopy { node: usize, vouchers: usize },
-    /// A node starts on a disk that had broken its word: what it called durable may be gone, and nothing shows that.
+    /// A node starts on a disk that lied: data reported as durable may be gone, with no sign of the loss.
     Deceived { node: usize },
-    /// A node's disk is another one from now on: empty, or of an earlier time.
+    /// A node's disk is replaced by an empty one or by an earlier copy.
     Replaced { node: usize, is_empty: bool },
-    /// A process began; what its log calls lost, and whether it goes on with what its disk held.
+    /// A process has started, with the losses that its WAL reports and whether it recovered its state from disk.
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
-    /// A log that reports no loss ends before what it had called durable, and nothing excuses that.
+    /// A WAL ends before its last durable position without reporting a loss, and no fault excuses that.
     Shortened { node: usize, synced: LogPosition, recovered: LogPosition },
-    /// What the disk of a node that has recovered holds of a key.
+    /// The versions of a key that a node has recovered from its disk.
     Recovered { node: usize, key: usize, held: &'a Summary },
-    /// A store cannot be opened.
+    /// A node cannot open its store.
     NotOpened { node: usize, why: String },
 
-    /// From now on a key has these homes, or moves to the second ones.
+    /// A key's replicas are now `old`, and it is moving to `new` unless that is empty.
     Placed { key: usize, old: Vec<u32>, new: Vec<u32> },
-    /// A node acts by what the changes that it has read make of the cluster.
+    /// A node has applied cluster changes, resulting in this configuration.
     Configured { node: usize, cluster: &'a ClusterState },
-    /// A member of a chain answers a read alone.
+    /// A chain member serves a read locally.
     AnsweredAlone { node: usize, place: (GroupId, PartitionId) },
-    /// The last member of a chain says that everybody has an update, and a member lacks it.
+    /// A chain's tail reports an update as committed, but `member` lacks it.
     Lacks { node: usize, member: usize, place: u64 },
-    /// A node serves a key that a chain keeps, under the latest epoch, and holds what was written up to a place.
+    /// A node serves a chain-replicated key in the latest epoch, and holds its updates up to position `held`.
     Serves { node: usize, key: usize, held: u64 },
-    /// A process of a node was elected.
+    /// A process was elected Raft leader.
     Leads { node: usize, generation: u32, term: Term },
-    /// A node has read the configuration log up to one entry, and its own copy of it ends with another.
+    /// The last entry that a node has applied, and the last entry of its Raft log.
     LogEnds { node: usize, read: EntryId, last: EntryId },
-    /// A voter says something when its monotonic clock shows `read`; `beat` names the heartbeat that it has just heard.
+    /// A voter sends a Raft message when its monotonic clock shows `read`. `beat` identifies the heartbeat that it has
+    /// just received.
     Voter { node: usize, at: u64, read: Instant, beat: Option<Instant>, said: &'a ConfigLogMessage },
-    /// A voter has told of a vote or of entries, and its disk does not hold that.
+    /// A voter has sent a vote or acknowledged entries that are not on its disk.
     Unkept { node: usize, what: String },
-    /// A node puts a record among its data, and is no home of its key.
+    /// A node stores a record of a key for which it is not a replica.
     Strays { node: usize, key: usize },
 
-    /// A member gives another up, or sees it again, at this true time.
+    /// Member `by` declares `node` dead, or alive again, at real time `at`.
     Finds { at: u64, by: usize, node: usize, is_gone: bool },
-    /// A member passes on what it knows of who is there.
+    /// A member gossips membership updates.
     Gossips { by: usize, rumours: &'a [Rumour] },
-    /// True time has come so far.
+    /// Real time has advanced to `at`.
     Time { at: u64 },
-    /// Somebody leads the run into another future than that of its plan.
+    /// The run was made to deviate from its plan.
     Unplanned,
 
-    /// A message that arrived as it was sent was refused, or one that was damaged was not.
+    /// An intact frame was rejected, or a corrupt frame was accepted.
     WrongFrame { why: String },
-    /// Everything was healed, and time ran out.
+    /// All faults had healed, but the run did not finish in time.
     RanOut { why: String },
-    /// What the disk of a node holds for homes that are away, and how much it may.
+    /// The hint bytes on a node's disk, and the node's limit.
     Keeps { node: usize, bytes: &'a HintBytes, bytes_max: usize },
-    /// What a node says that it holds of a partition, in one number, and what its disk comes to.
+    /// The Merkle hash that a node reports for a partition, and the hash computed from its disk.
     Sums { node: usize, says: u64, holds: u64 },
-    /// A node answers another that both hold the same; whether they do, in one of the partitions that both keep.
+    /// A node tells a peer that their replicas are equal. `is_same` is whether they really are, in one partition that
+    /// both store.
     CalledEqual { node: usize, asker: usize, is_same: bool },
-    /// Nothing changes any more, and two homes that compare themselves find keys that they hold differently.
+    /// Writes have stopped, but anti-entropy between two replicas still finds differing keys.
     Restless { node: usize, with: usize, keys: u64 },
-    /// Everything is healed, nothing is kept for anybody any more, and nobody has read since: what each counted home holds of a
-    /// key. All acknowledged writes have to be there, or those alone for which others stood in for homes.
+    /// The record of a key on each in-sync replica, once all faults have healed and all hints are replayed, and before
+    /// any read. If `all` is set, every acknowledged write must be present; otherwise only those that fallback replicas
+    /// acknowledged.
     Drained { key: usize, held: &'a [(usize, Option<&'a Record>)], all: bool },
-    /// Everything was healed so long ago, and nothing is left to do: how many operations there were, and what was sent since.
+    /// The cluster became quiescent `span` microseconds after healing. Has the number of operations, and the traffic
+    /// since healing.
     Calmed { span: u64, ops: u64, sent: Sent },
-    /// Nothing was left to do for so long, from so long after everything was healed on, and this was sent all the same.
-    /// `refilled`: a disk was lost, an old one came back, or somebody joined, and others have brought it what it lacked.
+    /// The traffic during an idle period of `span` microseconds that began `healed` microseconds after healing.
+    /// `was_rebuilt` is true if a replica was rebuilt because a disk was lost or rolled back, or a node joined.
     Rested { span: u64, healed: u64, sent: Sent, refilled: bool },
-    /// All has been at rest for long, and this is still there.
+    /// State that should have been cleaned up remains after a long idle period.
     Stays(Leftover),
-    /// All is healed, and one node has read a key twice as clients do: what that returned, and what each counted home holds now.
+    /// In a healed cluster, one node has read a key twice, as a client would. Has the version returned, and the record
+    /// on each in-sync replica afterwards.
     ReadTwice { key: usize, op: u32, read: Version, held: &'a [(usize, Option<&'a Record>)] },
-    /// The end, and nobody has read since everything was healed: what each counted home holds of a key.
+    /// The record of a key on each in-sync replica at the end of a run with no reads since healing.
     Unread { key: usize, held: &'a [(usize, Option<&'a Record>)] },
-    /// The end: what each counted home holds of a key; whether all have to hold the same.
+    /// The record of a key on each in-sync replica at the end of the run, and whether they must all be equal.
     Final { key: usize, held: &'a [(usize, Option<&'a Record>)], alike: bool },
-    /// The end, at which nothing is left to do.
+    /// The run has ended in a quiescent state.
     Over,
 }
 
 impl Seen<'_> {
-    /// The node whose own disk and clock are all that this is judged by: no lie of another one's disk excuses it.
+    /// Returns the node whose own disk and clock fully determine this observation, if there is one. A lie by another
+    /// node's disk does not excuse a violation here.
     pub(super) fn of_one_disk(&self) -> Option<usize> {
         match *self {
             Self::Started { node, .. }

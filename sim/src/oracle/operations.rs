@@ -1,4 +1,4 @@
-//! Who looks at an operation on its way: when it begins, is given a version, is answered, and ends for its client.
+//! Dispatches the steps of a client operation to the oracles: invocation, version assignment, response and completion.
 
 use super::availability::Available;
 use super::dots::Dots;
@@ -28,7 +28,7 @@ impl Oracles {
         let via = record.via.0 - 1;
         let needed = match asked.need {
             Need::Homes(homes) => homes,
-            // More is judged region by region.
+            // The region oracle checks the per-region quorums.
             Need::Regional(_) => 1,
         };
         let (floor, near) =
@@ -51,7 +51,7 @@ impl Oracles {
         }
     }
 
-    /// A coordinator has a new request.
+    /// Records that a coordinator has started a request.
     pub(super) fn requested(&mut self, keys: &Keys, by: (usize, u64)) {
         if let Some(op) = self.answers.op_of(by.0, by.1) {
             let key = self.ops[op as usize].key as usize;
@@ -76,11 +76,13 @@ impl Oracles {
         let (need, via) = (asked.need, asked.via);
         let known = asked.context.as_ref().filter(|known| !known.is_absent());
         let known = known.map_or(Summary::ABSENT, |known| keys[key].summary_of(known.newest()));
-        // Another coordinator may be in another region, and a key that moves has others.
+        // Skip the region checks after a retry, whose coordinator may be in another region, and for a key that has
+        // moved.
         let is_regional = asked.calls == 1 && !self.moved.contains_key(&key);
         match (record.ending, record.version.zip(seen)) {
             (Ending::Ok, Some((version, seen))) => {
-                // An answer that others stand behind is no quorum's: it promises nothing of what comes after.
+                // A response that counts fallback replicas is not from a strict quorum, and guarantees nothing about
+                // later reads.
                 let is_strict = record.hints == 0 && record.what != Do::Expire;
                 if record.what == Do::Get {
                     docket.enter(key, op, self.beside_its_author(key, &known, Monotonic::shown_again(&known, &seen)));
@@ -109,7 +111,7 @@ impl Oracles {
         }
     }
 
-    /// Where a read has missed something, the operation that had written the newest of it belongs to the story.
+    /// Adds to a violation the operation that wrote the newest version in `missed`.
     fn beside_its_author(&self, key: usize, missed: &Summary, judgement: Judgement) -> Judgement {
         let wrote = |op: &u32| {
             let is_of_key = self.ops[*op as usize].key as usize == key;
@@ -134,7 +136,8 @@ impl Oracles {
         docket.enter(self.ops[op as usize].key as usize, op, self.is_on_time(keys, node, op, response));
         let Asked { key, must_serve, calls, bound, .. } = self.ops[op as usize];
         if hints > 0 && !keys[key as usize].space.sloppy {
-            let words = format!("others stood in for {hints} homes in a keyspace that is strict");
+            let words =
+                format!("fallback replicas acknowledged for {hints} replicas in a keyspace with strict quorums");
             docket.enter(key as usize, op, broken(Property::DurableAck, words));
         }
         let may_be_unknown = || self.available.may_be_forgotten(op) || self.available.is_overtaken(key as usize, bound);
@@ -144,11 +147,17 @@ impl Oracles {
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
             self.found(keys, op, response, docket);
         } else if response.outcome == Outcome::Stored {
-            self.stored(keys, (node, op), response, cluster.expect("whoever stores is a member"), docket);
+            self.stored(
+                keys,
+                (node, op),
+                response,
+                cluster.expect("a node that acknowledges a write is a cluster member"),
+                docket,
+            );
         }
     }
 
-    /// A node that acts under this cluster acknowledges a write.
+    /// Checks a write that `node` acknowledges under the configuration `cluster`.
     fn stored(
         &mut self,
         keys: &Keys,
@@ -160,8 +169,8 @@ impl Oracles {
         let &ClientResponse { version, hints, .. } = response;
         let Asked { key, need, needed, via, floor, calls, bound, .. } = &self.ops[op as usize];
         let (key, need, needed, via, calls) = (*key, *need, *needed, *via, *calls);
-        // A retry is another request, and what was far ahead for the first may have become the present for it.
-        // Who stands in for a home does not know what others hold.
+        // Skip retries: a timestamp that was far in the future for the first attempt may be current by now.
+        // Skip sloppy writes too: a fallback replica does not know what the replicas hold.
         if let (1, Some(bound), Versions::Clock, 0) = (calls, *bound, keys[key as usize].versions, hints) {
             let judgement = Monotonic::acknowledged(floor, bound, version);
             docket.enter(key as usize, op, self.beside_its_author(key as usize, floor, judgement));
@@ -183,7 +192,7 @@ impl Oracles {
                 docket.enter(key, op, self.answers.write_answered(op, version));
                 keys[key].summary_of(version)
             }
-            (Versions::Head, _) => unreachable!("seen to above"),
+            (Versions::Head, _) => unreachable!("chain keys are handled separately"),
         };
         docket.enter(key, op, self.durable.acknowledged(key, self.homes_of(keys, key), &write, (needed, hints)));
         let moved = self.moved.get(&key);
@@ -192,7 +201,8 @@ impl Oracles {
         } else if (calls, hints, need, version.dot.actor.node)
             == (1, 0, Need::Regional(Regional::EachQuorum), node_name(node))
         {
-            // A phase begins anew with each change, so its homes are those of now; but not where another node coordinates.
+            // A phase restarts on every configuration change, so it used the current replicas, unless another node
+            // coordinated it.
             let (group, partition) = keys[key].place;
             let config = cluster.partition_config(group, partition);
             for side in [config.old, config.new] {
@@ -204,9 +214,11 @@ impl Oracles {
         self.ledger.acknowledged(key, homes, &self.durable, write, (op, hints));
     }
 
-    /// What homes are said to hold when a client hears of it, they hold: as many as were asked if that is a majority of several, so that
-    /// the next one who asks finds it too. Otherwise one has shown it, be it an old home or a new one; of siblings each that is asked may
-    /// hold another.
+    /// Checks that the versions a read returns are durable.
+    ///
+    /// If the read needed a majority of more than one replica, that many replicas must hold them, so that the next read
+    /// finds them too. Otherwise one replica, old or new, must hold them. That case is skipped for siblings, where each
+    /// queried replica may hold a different one.
     fn found(&self, keys: &Keys, op: u32, response: &ClientResponse, docket: &mut Docket) {
         let Asked { key, needed, .. } = self.ops[op as usize];
         let (key, seen, versions) = (key as usize, response.context.summary(), keys[key as usize].versions);
@@ -221,13 +233,13 @@ impl Oracles {
         }
     }
 
-    /// All homes that a key has had so far, with those that it moved to then.
+    /// Returns every replica set that `key` has had, each with the target set of its move, if any.
     fn homes_of<'a>(&'a self, keys: &'a Keys, key: usize) -> impl Iterator<Item = (&'a [u32], &'a [u32])> {
         let later = self.moved.get(&key).into_iter().flat_map(|moved| &moved.sets);
         std::iter::once((&keys[key].homes[..], &[][..])).chain(later.map(|(old, new)| (&old[..], &new[..])))
     }
 
-    /// Whether an answer keeps to when values end.
+    /// Checks that a response is consistent with the values' TTLs.
     fn is_on_time(&self, keys: &Keys, node: usize, op: u32, response: &ClientResponse) -> Judgement {
         let Asked { key, invoke, what, lasts, calls, .. } = &self.ops[op as usize];
         let (seen, version, walls) = (response.context.summary(), response.version, self.clocks.walls(node));
@@ -249,9 +261,10 @@ impl Oracles {
             (Versions::Home, Some(Do::Get), Outcome::Values(values)) => {
                 let puts = values.iter().filter_map(|value| self.siblings.putter(*key, value));
                 match puts.into_iter().find(|put| self.ends.must_be_gone(*put, walls)) {
-                    Some(put) => {
-                        broken(Property::EndsOnTime, format!("the value of op {} has ended", self.number_of(put)))
-                    }
+                    Some(put) => broken(
+                        Property::EndsOnTime,
+                        format!("a read returned the value of op {}, which has expired", self.number_of(put)),
+                    ),
                     None => Ok(()),
                 }
             }
@@ -259,7 +272,7 @@ impl Oracles {
         }
     }
 
-    /// As many homes as an operation needed hold this.
+    /// Records that as many replicas as `op` required hold `seen`.
     fn settled(&mut self, op: u32, seen: &Summary) {
         let Asked { key, needed, lost, .. } = self.ops[op as usize];
         if usize::from(needed) > lost {
@@ -283,12 +296,12 @@ impl Oracles {
         docket.enter(key, op, self.clocks.follows(node, version.hlc));
         let Some(op) = op else {
             let name = node_name(node);
-            let words = format!("{name} chose {version} for request {counter}, which nobody made");
+            let words = format!("{name} assigned {version} to request {counter}, which no client made");
             return docket.enter(key, None, broken(Property::OneEffect, words));
         };
         self.available.chose(key, version.hlc);
         let asked = &mut self.ops[op as usize];
-        assert_eq!(asked.key as usize, key, "requests are counted as coordinators count them");
+        assert_eq!(asked.key as usize, key, "the oracle's request numbering must match the coordinator's");
         asked.bound = by_wall.then(|| self.clocks.bound(node));
         let asked_of = self.answers.asked_of(node, counter).unwrap_or((node as u32, generation));
         docket.enter(key, op, self.answers.chose(asked_of, op, version));
@@ -296,7 +309,7 @@ impl Oracles {
             self.linear.chose(op, key as u32, self.answers.versions_of(op).next());
         }
         let asked = &self.ops[op as usize];
-        // Of an operation that is done its client may have seen more since.
+        // Once an operation has ended, its client may have seen newer versions.
         let seen = asked.context.as_ref().filter(|_| asked.ending.is_none());
         if let Some(seen) = seen.filter(|seen| seen.newest() >= version) {
             docket.enter(key, op, Dots::buries_nothing(seen, version));
@@ -312,7 +325,7 @@ impl Oracles {
                 self.ends.forget(self.siblings.puts(key as u32));
             }
         } else if asked.what == Some(Do::Expire) {
-            let words = format!("{version} was chosen to say when a value ends, which writes nothing");
+            let words = format!("{version} was assigned to a TTL change, which must not create a version");
             docket.enter(key, op, broken(Property::OneEffect, words));
         }
     }

@@ -1,15 +1,15 @@
-//! What can be broken, and how it is said.
+//! The checked properties, and the types that report their violation.
 
 use quorate_core::types::id::NodeId;
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 
-/// The table of properties: what it promises (one line, which users read too), its variant, the word used in output and
-/// traces, and whether a disk that lies, or is put back unnoticed, excuses it (`disks`) or it can be demanded of any run
-/// (`always`).
+/// Defines `Property` from a table. Each entry has a description (exactly one line, also shown to users), a variant,
+/// the name used in output and traces, and either `disks`, if a lying or silently rolled-back disk excuses a violation,
+/// or `always`, if the property must hold in every run.
 macro_rules! properties {
     ($(#[doc = $meaning:literal] $property:ident $name:literal $excuse:ident,)*) => {
-        /// What can be broken.
+        /// A property that the simulator checks.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
         pub enum Property {
@@ -17,20 +17,20 @@ macro_rules! properties {
         }
 
         impl Property {
-            /// All of them.
+            /// Every property.
             pub const ALL: &'static [Self] = &[$(Self::$property,)*];
 
-            /// The word used in output and traces.
+            /// Returns the name used in output and traces.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$property => $name,)* }
             }
 
-            /// What it promises, in a sentence.
+            /// Returns a one-sentence description.
             pub fn meaning(self) -> &'static str {
                 match self { $(Self::$property => $meaning.trim_start(),)* }
             }
 
-            /// Whether a disk that has lied unnoticed excuses it.
+            /// Returns whether the property is waived once a disk has lost durable data without being detected.
             pub fn leans_on_disks(self) -> bool {
                 match self { $(Self::$property => properties!(@ $excuse),)* }
             }
@@ -41,119 +41,120 @@ macro_rules! properties {
 }
 
 properties! {
-    /// No two writes have one name, and no name stands for two contents.
+    /// No two writes share a dot, and no version has two different contents.
     UniqueDots "unique-dots" disks,
-    /// What a disk had made durable is there when its node starts again.
+    /// Data that was durable on a disk is recovered when its node restarts.
     NothingVanishes "nothing-vanishes" disks,
-    /// A node's clock never goes back, not across restarts either, and never runs away from its wall.
+    /// A node's hybrid logical clock never goes back, even across restarts, and stays near its wall clock.
     ClockForward "clock-forward" disks,
-    /// New writes are stamped by walls that a majority has agreed with.
+    /// New writes get timestamps only from wall clocks that a majority has agreed with.
     TrustedStamps "trusted-stamps" disks,
-    /// A new write is stamped later than all clocks that its node has heard of, but for those far ahead of its wall.
+    /// A new timestamp exceeds every clock value the node has received, except those far in the future.
     StampsFollow "stamps-follow" always,
-    /// No write is acknowledged that a version from the far future hides.
+    /// No write is acknowledged if a version with a far-future timestamp hides it.
     HiddenAck "hidden-ack" disks,
-    /// Once everything is healed, all homes hold the same of each key.
+    /// After all faults have healed, all replicas of each key are equal.
     Converges "converges" always,
-    /// Two ordinary reads of a healed cluster bring what they have returned to every home that answers in time.
+    /// In a healed cluster, two ordinary reads repair every replica that answers in time.
     ReadsRepair "reads-repair" disks,
-    /// One order explains every answer about a key that is promised to be linearizable.
+    /// The history of every key that is configured to be linearizable is linearizable.
     Linearizable "linearizable" disks,
-    /// Who asks a quorum hears of every write that a quorum had stored before.
+    /// A quorum query reports every write that a quorum had stored before the query began.
     QuorumsMeet "quorums-meet" disks,
-    /// What was acknowledged is durable on as many homes as were asked for.
+    /// An acknowledged write is durable on as many replicas as its consistency level requires.
     DurableAck "durable-ack" disks,
-    /// Reads at a quorum never go back, and see what was acknowledged before they began.
+    /// Quorum reads never go back, and see every write that was acknowledged before they began.
     MonotonicReads "monotonic-reads" disks,
-    /// A quorum of a region finds what another one of it, or one of every region, has acknowledged or shown.
+    /// A local quorum sees what a local quorum of its region, or an each_quorum, acknowledged or returned.
     RegionQuorum "region-quorum" disks,
-    /// Nobody is shown less than it says that it has seen.
+    /// A read never returns less than the context that the client sent with it.
     SessionReads "session-reads" always,
-    /// An operation happens once, however often its client asks.
+    /// An operation takes effect at most once, however often its client retries.
     OneEffect "one-effect" always,
-    /// What a home shows of a key never gets older.
+    /// The version that a replica reports for a key never decreases.
     VersionsForward "versions-forward" disks,
-    /// What was acknowledged is there in the end, unless somebody has replaced it who may.
+    /// Every acknowledged write survives, unless a later write legitimately replaces it.
     NoLostAck "no-lost-ack" disks,
-    /// What a home has missed is brought to it once it is back, without anybody reading.
+    /// Hinted handoff delivers missed writes to a replica once it returns, without any reads.
     HintsArrive "hints-arrive" disks,
-    /// What a node keeps for homes that are away has a bound in bytes, across restarts too.
+    /// A node's hint storage is bounded in bytes, even across restarts.
     HintBound "hint-bound" disks,
-    /// A value ends when it was said that it does, and not before.
+    /// A value expires at the deadline that its TTL sets, and not before.
     EndsOnTime "ends-on-time" disks,
-    /// What homes compare with each other is what their disks hold.
+    /// The Merkle hashes that replicas compare match the contents of their disks.
     HonestSums "honest-sums" disks,
-    /// Homes that hold the same find that out, and bring each other nothing.
+    /// Anti-entropy between equal replicas detects that they are equal and transfers nothing.
     QuietAtRest "quiet-at-rest" disks,
-    /// Once everything is healed, homes come to hold the same without a storm of messages.
+    /// After all faults have healed, replicas converge without a message storm.
     NoStorm "no-storm" disks,
-    /// A cluster that has nothing to do sends no more than it must.
+    /// An idle cluster sends no more messages than necessary.
     TrafficAtRest "traffic-at-rest" disks,
-    /// A member that has died is given up by all others within a bound.
+    /// All other members declare a crashed member dead within a bounded time.
     DetectionBound "detection-bound" disks,
-    /// Nobody takes a member for gone that has been there for long, and what was refuted is never said again.
+    /// A member that has long been reachable is not considered dead, and a refuted claim never returns.
     NoFlapping "no-flapping" disks,
-    /// A new copy counts only once it holds all that its sources held when it was made.
+    /// A new replica is in sync only once it holds everything its sources held when it was created.
     WholeCopies "whole-copies" disks,
-    /// No node takes in what it does not keep, and what has ended or moved away leaves its disk.
+    /// A node stores only its own partitions, and expired or moved data eventually leaves its disk.
     NoLeftovers "no-leftovers" disks,
-    /// A voter that has answered a leader gives no vote while that one's leases may last.
+    /// A voter that has acknowledged a leader grants no vote while that leader's leases may be valid.
     VotesWait "votes-wait" always,
-    /// What homes have missed is brought to them no faster than they have said.
+    /// Missed writes are sent to a replica no faster than it allows.
     PacedRepair "paced-repair" always,
-    /// No node takes in more writes at a time than it has room for.
+    /// The bytes of the writes in flight at a node never exceed its limit.
     BoundedLoad "bounded-load" always,
-    /// Whoever asks on a side of a cut that has what a request needs is served, from a second after the cut on.
+    /// From one second into a network partition, each side serves every request it has the replicas for.
     Available "available" always,
-    /// A member of a chain that answers a read without asking the others is one for all of them.
+    /// A node serves a local chain read only if it is a chain member in the latest configuration.
     MembersAlone "members-alone" disks,
-    /// Every call is answered, and once.
+    /// Every call is answered exactly once.
     AnsweredOnce "answered-once" always,
-    /// No client hears of epochs.
+    /// No client request ends because of an epoch mismatch.
     NoStaleEpoch "no-stale-epoch" always,
-    /// No answer shows what nobody wrote, and no write is both failed and visible.
+    /// Every value that is read was written, and a failed write is never visible.
     NoInventedValue "no-invented-value" always,
-    /// All nodes read the same changes of the cluster in the same order, and no two lead in one term.
+    /// All nodes apply the same cluster changes in the same order, and each term has at most one leader.
     OneOrder "one-order" disks,
-    /// Once everything is healed, the cluster serves within its bound.
+    /// After all faults have healed, the cluster serves requests within a bounded time.
     Liveness "liveness" disks,
-    /// A log calls nothing lost that is not, and nothing whole that is not.
+    /// The write-ahead log reports data loss if and only if data was lost.
     HonestLog "honest-log" disks,
-    /// A frame arrives as it was sent, or is refused.
+    /// A frame either arrives unchanged or is rejected.
     SoundFrames "sound-frames" always,
     /// No node panics.
     NoPanic "no-panic" always,
 }
 
-/// A disk has broken its word and nobody could know: from then on that run is not held to what leans on it.
-pub const DECEIVED: &str = "disk: what it had called durable may be gone, and nobody can know";
+/// The coverage point for a disk that lost durable data without being detected. From then on, the run is not checked
+/// for properties that rely on disks.
+pub const DECEIVED: &str = "disk: data reported as durable may be lost without detection";
 
-/// A promise that was broken.
+/// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// Which.
+    /// The violated property.
     pub property: Property,
-    /// Of which key, where it concerns one.
+    /// The key involved, if any.
     pub key: Option<String>,
-    /// What happened, in one or two sentences.
+    /// A description of the violation, in one or two sentences.
     pub words: String,
-    /// When, in microseconds of virtual time.
+    /// The simulated time of the violation, in microseconds.
     pub at: u64,
-    /// The client operations that it concerns.
+    /// The client operations involved.
     pub ops: Vec<u32>,
 }
 
-/// A broken promise, before it is dated.
+/// A violation as an oracle reports it, before its time and names are filled in.
 pub(crate) struct Broken {
     pub(crate) property: Property,
     pub(crate) words: String,
-    /// Of which key, by number.
+    /// The number of the key involved.
     pub(crate) key: Option<usize>,
-    /// The operations that it concerns, by their places in the table.
+    /// The operation involved, as an index into the operation table.
     pub(crate) op: Option<u32>,
-    /// The operation that it should have known of.
+    /// The earlier operation that it should have observed.
     pub(crate) other: Option<u32>,
-    /// Whether disks that lie excuse it.
+    /// Whether a lying disk excuses this violation.
     pub(crate) leans_on_disks: bool,
 }
 
@@ -164,7 +165,7 @@ pub(crate) fn broken(property: Property, words: impl Into<String>) -> Judgement 
     Err(Broken { property, words: words.into(), key: None, op: None, other: None, leans_on_disks })
 }
 
-/// `n3`, for a node counted from 0.
+/// Converts a zero-based node index to its ID, e.g. 2 to `n3`.
 pub(crate) fn node_name(node: usize) -> NodeId {
     NodeId(node as u32 + 1)
 }

@@ -1,9 +1,11 @@
-//! B2: of a register, a query reports at least every version whose store phase ended before the query began.
+//! Quorum intersection for registers: a query phase reports every version whose store phase ended before the query
+//! began.
 //!
-//! As long as a key keeps its homes there is a reason for it that can be judged by itself, even where versions agree by
-//! luck: a completed store phase and a query phase that completes later share a replier, by node and life. Any two
-//! majorities of the same homes meet, so this judges how answers are counted: twice from one home, from an earlier life,
-//! under another epoch, or too few of them. Of two sets of homes only the versions can tell.
+//! While a key's replica set is unchanged, the underlying reason is checked too, even if the versions agree by chance:
+//! every completed store phase shares a responder (the same node and incarnation) with every query phase that completes
+//! later. Any two majorities of one replica set intersect, so this detects errors in counting replies: counting a
+//! replica twice, counting a reply from an earlier incarnation or another epoch, or counting too few. Once the replica
+//! set has changed, only the versions are checked.
 
 use super::property::{Judgement, Property, broken, show};
 use crate::table::Table;
@@ -15,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Quorums {
     actors: Vec<Actor>,
-    /// For each key the sets of repliers that completed a store phase.
+    /// For each key, the sets of responders that completed a store phase.
     stored: Table<Vec<(u128, Summary)>>,
-    /// For each key what completed store phases have stored.
+    /// For each key, the versions stored by completed store phases.
     settled: Table<Summary>,
-    /// For each node what its open requests must find at least, by their counters in this boot.
+    /// For each node, the minimum that each open request must find, by request counter since the node's last start.
     floors: Vec<BTreeMap<u64, Summary>>,
-    /// Keys that have had other homes than those of the founding.
+    /// Keys whose replica set has changed since bootstrap.
     moved: BTreeSet<usize>,
 }
 
@@ -36,17 +38,17 @@ impl Quorums {
         }
     }
 
-    /// A process of a node begins: of the requests of the one before nothing is heard any more.
+    /// Records that `node` has started. The requests of its previous process will never complete.
     pub(crate) fn booted(&mut self, node: usize) {
         self.floors[node].clear();
     }
 
-    /// A node begins a request of a register.
+    /// Records that a node has started a request on a register.
     pub(crate) fn begun(&mut self, (node, counter): (usize, u64), key: usize) {
         self.floors[node].insert(counter, self.settled[key].clone());
     }
 
-    /// The homes of a key change.
+    /// Records that the replica set of `key` has changed.
     pub(crate) fn moved(&mut self, key: usize) {
         self.moved.insert(key);
     }
@@ -57,12 +59,13 @@ impl Quorums {
                 self.actors.push(actor);
                 self.actors.len() - 1
             });
-            // Beyond 128 lives they share bits, which can only hide a violation.
+            // With more than 128 incarnations, some share a bit. That can hide a violation but cannot cause a false
+            // one.
             mask | 1 << (at % 128)
         })
     }
 
-    /// A store or write-back phase is complete.
+    /// Records a completed store or write-back phase.
     pub(crate) fn store_done(&mut self, key: usize, stored: Summary, repliers: &[Actor]) {
         self.settled[key].join(&stored);
         let mask = self.mask(repliers);
@@ -72,7 +75,7 @@ impl Quorums {
         }
     }
 
-    /// The query phase of a request is complete, and this is what it has found.
+    /// Checks the versions `found` by a completed query phase.
     pub(crate) fn query_done(
         &mut self,
         (node, counter): (usize, u64),
@@ -84,8 +87,12 @@ impl Quorums {
         let mask = self.mask(repliers);
         let nodes = || -> Vec<NodeId> { repliers.iter().map(|replier| replier.node).collect() };
         if !found.covers(&floor) {
-            let words =
-                format!("a query of {:?} found {}, but {} had been stored before", nodes(), show(found), show(&floor));
+            let words = format!(
+                "a query answered by {:?} found {}, but {} was stored before it began",
+                nodes(),
+                show(found),
+                show(&floor)
+            );
             return broken(Property::QuorumsMeet, words);
         }
         if self.moved.contains(&key) {
@@ -95,7 +102,7 @@ impl Quorums {
             None => Ok(()),
             Some((_, summary)) => {
                 let words = format!(
-                    "a query was answered by {:?}, none of which had answered the store phase of {summary}",
+                    "a query was answered by {:?}, none of which acknowledged the store phase of {summary}",
                     nodes()
                 );
                 broken(Property::QuorumsMeet, words)
@@ -127,11 +134,11 @@ mod tests {
         };
         quorums.store_done(0, Summary::ABSENT, &lives(&[1, 2], 1));
         assert!(query(&mut quorums, 0, &[2, 3], 1).is_ok());
-        assert!(query(&mut quorums, 0, &[3], 1).is_err(), "too few");
-        assert!(query(&mut quorums, 0, &[2, 3], 2).is_err(), "another life");
-        assert!(query(&mut quorums, 1, &[3], 1).is_ok(), "another key");
+        assert!(query(&mut quorums, 0, &[3], 1).is_err(), "too few responders");
+        assert!(query(&mut quorums, 0, &[2, 3], 2).is_err(), "a different incarnation");
+        assert!(query(&mut quorums, 1, &[3], 1).is_ok(), "a different key");
         quorums.moved(0);
-        assert!(query(&mut quorums, 0, &[3], 1).is_ok(), "other homes may know it by now");
+        assert!(query(&mut quorums, 0, &[3], 1).is_ok(), "after a move, other replicas may hold the version");
     }
 
     #[test]
@@ -142,11 +149,11 @@ mod tests {
             |quorums: &mut Quorums, counter, found| quorums.query_done((1, counter), 0, &found, &lives(&[3], 1));
         quorums.begun((1, 1), 0);
         quorums.store_done(0, version(5), &lives(&[1, 2], 1));
-        assert!(query(&mut quorums, 1, version(4)).is_ok(), "it began before");
+        assert!(query(&mut quorums, 1, version(4)).is_ok(), "the query began before the store ended");
         quorums.begun((1, 2), 0);
         assert!(query(&mut quorums, 2, version(4)).is_err());
         quorums.begun((1, 3), 0);
         quorums.booted(1);
-        assert!(query(&mut quorums, 3, version(4)).is_ok(), "another boot counts anew");
+        assert!(query(&mut quorums, 3, version(4)).is_ok(), "request counters restart with the process");
     }
 }

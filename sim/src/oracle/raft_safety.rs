@@ -1,9 +1,10 @@
-//! D6, E1: there is one order of changes, and one leader for each term.
+//! Raft safety: cluster changes are totally ordered, and each term has at most one leader.
 //!
-//! What the changes up to an epoch make of the cluster is the same on every node that has read them, whether it read each of them
-//! or was told the whole. So whatever one node has acted by is decided for ever: no later leader may know otherwise.
+//! The cluster state at a given epoch is the same on every node, whether the node applied each entry or received a
+//! snapshot. An entry that any node has applied is therefore committed for good, and no later leader may disagree.
 //!
-//! It takes a majority that forgets to break that. One voter that denies what it has acknowledged shows sooner.
+//! Violating this takes a majority that loses data. To catch such bugs sooner, the oracle also checks that no single
+//! voter loses entries that it has acknowledged.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::cluster::{ClusterRows, ClusterState};
@@ -15,11 +16,11 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Order {
-    /// What the changes up to each epoch came to, and with whom first.
+    /// The cluster state at each epoch, and the first node that applied it.
     states: BTreeMap<Epoch, (Shared<ClusterRows>, usize)>,
-    /// Which process of which node was elected.
+    /// The node and process generation elected in each term.
     leaders: BTreeMap<Term, (usize, u32)>,
-    /// In which term each voter has last acknowledged entries, and up to where.
+    /// For each voter, the last term in which it acknowledged entries, and the last entry it acknowledged.
     acknowledged: BTreeMap<usize, (Term, Epoch)>,
 }
 
@@ -33,10 +34,11 @@ impl Order {
             return Ok(());
         }
         let (node, first, epoch) = (node_name(node), node_name(known.1), cluster.epoch());
-        broken(Property::OneOrder, format!("{node} has read other changes up to {epoch} than {first}"))
+        broken(Property::OneOrder, format!("{node} and {first} have applied different changes up to epoch {epoch}"))
     }
 
-    /// A voter says something: within one term its log never gets shorter than it has said, whatever crashes.
+    /// Checks a voter's message: within one term, its log never becomes shorter than it has acknowledged, even across
+    /// crashes.
     pub(super) fn says(&mut self, node: usize, said: &ConfigLogMessage) -> Judgement {
         let known = self.acknowledged.entry(node).or_default();
         let (term, has) = match *said {
@@ -54,7 +56,7 @@ impl Order {
         let (node, had) = (node_name(node), known.1);
         broken(
             Property::OneOrder,
-            format!("{node} acknowledged entries up to {had} in term {term}, and has them up to {has}"),
+            format!("{node} acknowledged entries up to {had} in term {term}, but now has entries only up to {has}"),
         )
     }
 
@@ -62,23 +64,24 @@ impl Order {
         match self.leaders.insert(term, (node, generation)) {
             Some(other) if other != (node, generation) => {
                 let (node, other) = (node_name(node), node_name(other.0));
-                broken(Property::OneOrder, format!("{node} leads in term {term}, as {other} did"))
+                broken(Property::OneOrder, format!("{node} is leader in term {term}, in which {other} was also leader"))
             }
             Some(_) | None => Ok(()),
         }
     }
 }
 
-/// What stands behind a decided entry was written by its leader or a later one (log matching: Raft paper, section 5.3).
+/// Checks that the last entry of a log is not from an older term than a committed entry (log matching: Raft paper,
+/// section 5.3).
 pub(super) fn follows(node: usize, read: EntryId, last: EntryId) -> Judgement {
     if last.term >= read.term {
         return Ok(());
     }
-    let [read, last] = [read, last].map(|EntryId { term, epoch }| format!("{epoch} of term {term}"));
-    broken(Property::OneOrder, format!("{} has read {read}, and its log goes on to {last}", node_name(node)))
+    let [read, last] = [read, last].map(|EntryId { term, epoch }| format!("entry {epoch} of term {term}"));
+    broken(Property::OneOrder, format!("{} has applied {read}, but its log ends with {last}", node_name(node)))
 }
 
-/// A vote and an acknowledged entry are on the disk before anybody hears of them.
+/// Reports a vote or an acknowledgement that was sent before it was durable.
 pub(super) fn unkept(node: usize, what: &str) -> Judgement {
-    broken(Property::OneOrder, format!("{} has told of {what}, and its disk does not hold that", node_name(node)))
+    broken(Property::OneOrder, format!("{} sent a message about {what}, which is not on its disk", node_name(node)))
 }

@@ -1,7 +1,8 @@
-//! E6: a copy that begins to count holds all that its sources held when it was made.
+//! Checks that a new replica, when it becomes in sync, holds everything that its sources held when it was created.
 //!
-//! The ledger looks at the end, when comparisons and reads have made up for whatever a copy lacked while it counted. This looks at
-//! the disks in the two moments that matter. Chains have their own rule ([`super::chains`]).
+//! The check of acknowledged writes runs only at the end, when anti-entropy and read repair may have hidden the gap.
+//! This oracle inspects the disks when the transfer starts and when it completes. Chains are checked by their own
+//! oracle.
 
 use super::durable::Durable;
 use super::property::{Judgement, Property, broken, node_name, show};
@@ -14,20 +15,21 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Copies {
-    /// Whether nodes fill copies themselves; a service that the run plays does it by reads.
+    /// Whether the nodes stream data to new replicas themselves. A simulated configuration service fills them with
+    /// reads instead.
     are_streamed: bool,
-    /// The latest change that any node acts by.
+    /// The latest epoch that any node has applied.
     epoch: Epoch,
-    /// Copies that do not count yet, by key and node.
+    /// Replicas that are not yet in sync, by key and node.
     filling: BTreeMap<(usize, usize), Filling>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Filling {
     life: Epoch,
-    /// What each source held.
+    /// The versions that each source held when the transfer began.
     owed: Vec<(usize, Summary)>,
-    /// So many of them need not have brought it.
+    /// The number of sources whose data may be missing.
     spared: usize,
 }
 
@@ -36,21 +38,21 @@ impl Copies {
         Self { are_streamed, ..Self::default() }
     }
 
-    /// Whether a change is acted by for the first time, and has to be looked at.
+    /// Records `epoch`, and returns whether it is applied for the first time and must be checked.
     pub(super) fn is_news(&mut self, epoch: Epoch) -> bool {
         let before = self.epoch;
         self.epoch = before.max(epoch);
         self.are_streamed && epoch > before
     }
 
-    /// A disk may lose what it has: nothing that it held is owed, nor anything that it was brought.
+    /// Records that the disk of `node` may lose data. Nothing that it held or received is required any more.
     pub(super) fn harmed(&mut self, node: usize) {
         for ((_, target), filling) in &mut self.filling {
             filling.owed.retain(|(source, _)| *source != node && *target != node);
         }
     }
 
-    /// These are the homes of a key from now on.
+    /// Records the new replica set of a key, and checks each replica that has become in sync.
     pub(super) fn placed(
         &mut self,
         (key, facts): (usize, &KeyFacts),
@@ -65,19 +67,23 @@ impl Copies {
                 let sources =
                     replicas.old_homes().filter(|source| source.counted).map(index).filter(|at| is_sound(*at));
                 let owed = sources.map(|source| (source, durable.held(source, key).clone()));
-                // Of a register one source in every majority is enough.
+                // For a register it is enough to have the data of one source from every majority.
                 let others = replicas.old_homes().filter(|other| other.node != home.node).count();
                 let spared = if facts.register { others.saturating_sub(facts.n().div_ceil(2).into()) } else { 0 };
                 let mut filling = filling.unwrap_or_else(|| Filling { life: home.life, owed: owed.collect(), spared });
-                // A home that has moved away meanwhile is no source: what was acknowledged is with those that stay or came.
+                // A replica that has since left is no longer a source: its acknowledged writes are on the remaining or
+                // new replicas.
                 filling.owed.retain(|(source, _)| replicas.old_homes().any(|home| index(home) == *source));
                 self.filling.insert((key, index(home)), filling);
             } else if let Some(Filling { owed, spared, .. }) = filling {
                 let held = durable.held(index(home), key);
                 if let Some((source, had)) = owed.iter().filter(|(_, had)| !held.covers(had)).nth(spared) {
                     let (source, held, had) = (node_name(*source), show(held), show(had));
-                    let words =
-                        format!("the new copy of {} counts with {held}; {source} held {had} before it", home.node);
+                    let words = format!(
+                        "the new replica on {} is marked in sync with {held}, but source {source} held {had} \
+                             when the transfer began",
+                        home.node
+                    );
                     return broken(Property::WholeCopies, words);
                 }
             }

@@ -1,8 +1,8 @@
-//! F1 and F3: a quorum of a region's homes finds what another quorum of that region has acknowledged or shown, and what a
-//! quorum of every region has acknowledged each of them finds.
+//! Regional quorums: a local quorum sees what any earlier local quorum of its region acknowledged or returned, and what
+//! any earlier `each_quorum` acknowledged.
 //!
-//! Reads only while a key has the homes of its founding. Of one that moves, what is acknowledged in each region must be so on both
-//! sides.
+//! Reads are checked only while a key has its initial replicas. For a key that is moving, an `each_quorum` write must
+//! reach its quorums in both the old and the new replica set.
 
 use super::durable::Durable;
 use super::property::{Judgement, Property, broken, show};
@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Regions {
-    /// How many there are; nodes are in them in turn.
+    /// The number of regions. Nodes are assigned to them round-robin.
     count: u32,
-    /// What a quorum of a region is known to hold of a key.
+    /// For each key and region, the versions that a quorum of that region is known to hold.
     settled: BTreeMap<(u32, u32), Summary>,
 }
 
@@ -25,7 +25,7 @@ impl Regions {
         Self { count: count.max(1), settled: BTreeMap::new() }
     }
 
-    /// The homes that count, by region, of a request that `via` coordinates.
+    /// Returns the replicas that count toward a request coordinated by `via`, grouped by region.
     fn shares(&self, homes: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
         let mut shares: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for &home in homes {
@@ -36,7 +36,7 @@ impl Regions {
         shares
     }
 
-    /// What a read that begins now must see at least.
+    /// Returns the minimum that a read must return if it starts now.
     pub(crate) fn floor(&self, key: u32, facts: &KeyFacts, need: Need, via: u32) -> Summary {
         let mut floor = Summary::ABSENT;
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
@@ -47,7 +47,7 @@ impl Regions {
         floor
     }
 
-    /// A write was acknowledged, or a read returned.
+    /// Records the versions of an acknowledged write or a completed read.
     pub(crate) fn settled(&mut self, key: u32, facts: &KeyFacts, need: Need, via: u32, seen: &Summary) {
         if let Need::Regional(level @ (Regional::LocalQuorum | Regional::EachQuorum)) = need {
             for region in self.shares(&facts.homes, level, via).into_keys() {
@@ -56,7 +56,7 @@ impl Regions {
         }
     }
 
-    /// A coordinator acknowledged a write: a quorum of each region that it asked has it on disk.
+    /// Checks that an acknowledged write is on disk on a quorum of each region that its level covers.
     pub(crate) fn acknowledged(
         &self,
         (key, homes): (usize, &[u32]),
@@ -71,7 +71,8 @@ impl Regions {
             let have = homes.iter().filter(|&&home| durable.ever_held(home as usize, key).covers(write)).count();
             if have < needed {
                 let words = format!(
-                    "{} was acknowledged at {}, but region {region} has it on {have} of {needed} disks",
+                    "{} was acknowledged at level {}, but region {region} has it on only {have} of the required \
+                     {needed} disks",
                     show(write),
                     level.name()
                 );
@@ -81,12 +82,16 @@ impl Regions {
         Ok(())
     }
 
-    /// A read returned.
+    /// Checks that a read returned at least `floor`.
     pub(crate) fn returned(floor: &Summary, seen: &Summary) -> Judgement {
         if seen.covers(floor) {
             return Ok(());
         }
-        let words = format!("a read returned {} although its region had settled {} before", show(seen), show(floor));
+        let words = format!(
+            "a read returned {} although a quorum of its region had already confirmed {}",
+            show(seen),
+            show(floor)
+        );
         broken(Property::RegionQuorum, words)
     }
 }

@@ -1,7 +1,7 @@
-//! C4: what homes have missed is brought to them no faster than they have said.
+//! Checks flow control: missed writes are sent to a replica no faster than it allows.
 //!
-//! Each home grants so many bytes that may be on their way to it from one node at a time; one record may always be, however
-//! long it is. Counted from outside: what was sent since then, and not signed for.
+//! Each replica grants every sender a window of bytes that may be in flight. A single record is always allowed, however
+//! large. The oracle counts the bytes sent since the grant and not yet acknowledged.
 
 use super::property::{Judgement, Property, broken, node_name};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Pace {
     window: u64,
-    /// By who brings it and to whom: the bytes of each record, by its number.
+    /// For each sender and receiver, the size of each record in flight, by record number.
     on_their_way: BTreeMap<(usize, usize), BTreeMap<u64, u64>>,
 }
 
@@ -19,7 +19,8 @@ impl Pace {
         Self { window: window.into(), on_their_way: BTreeMap::new() }
     }
 
-    /// A home lets a node in, which has nothing on its way to it then. A second word that comes late lets it off lightly.
+    /// Records a grant, which resets the sender's bytes in flight. A late duplicate grant only makes the check more
+    /// lenient.
     pub(crate) fn granted(&mut self, from: usize, to: usize) {
         self.on_their_way.remove(&(from, to));
     }
@@ -32,12 +33,13 @@ impl Pace {
             return Ok(());
         }
         let (from, to, count, window) = (node_name(from), node_name(to), others.len(), self.window);
-        let words =
-            format!("{from} has {count} records of {all} bytes on their way to {to}, which takes {window} at a time");
+        let words = format!(
+            "{from} has {count} records with {all} bytes in flight to {to}, above its window of {window} bytes"
+        );
         broken(Property::PacedRepair, words)
     }
 
-    /// The node that has brought it hears that it is there.
+    /// Records that the sender has received the acknowledgement of a record.
     pub(crate) fn signed(&mut self, from: usize, to: usize, number: u64) {
         if let Some(others) = self.on_their_way.get_mut(&(from, to)) {
             others.remove(&number);

@@ -1,8 +1,9 @@
-//! B5: an operation has at most one version within a coordinator's life; and every call is answered exactly once.
+//! Checks that a coordinator process assigns at most one version to an operation, and that every call is answered
+//! exactly once.
 //!
-//! Which version belongs to which operation is found by counting: a coordinator numbers the requests it accepts from 1,
-//! in the order in which they arrive. One that forwards a write to another node answers for what is chosen there, so a
-//! write that was carried out twice for being forwarded twice has two versions of one coordinator.
+//! Versions are matched to operations by counting: a coordinator numbers the requests it accepts from 1, in arrival
+//! order. A node that forwards a write is held responsible for the version assigned to it, so a write that runs twice
+//! because it was forwarded twice appears as two versions from one coordinator.
 
 use super::property::{Broken, Judgement, Property, broken, node_name, show};
 use crate::table::Table;
@@ -13,23 +14,23 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Answers {
-    /// Requests of a boot are numbered from above this.
+    /// After each start, a node numbers its requests from this value plus one.
     counters_from: u64,
-    /// For each node the requests it has accepted in this boot, in order.
+    /// For each node, the requests it has accepted since its last start, in order.
     accepted: Vec<Vec<Accepted>>,
-    /// Writes that were forwarded, by the names that they have where they are coordinated.
+    /// Forwarded writes, by the request ID under which they are coordinated.
     forwarded: BTreeMap<RequestId, Accepted>,
-    /// For each operation the versions that were chosen for it, by node and boot; most have one.
+    /// For each operation, the versions assigned to it, with the assigning process. Most have one.
     chosen: Table<Vec<Choice>>,
-    /// For each call its operation, and how far it has come.
+    /// For each call, its operation and its state.
     calls: Table<(u32, CallState)>,
 }
 
-/// A request of a coordinator.
+/// A request that a coordinator has accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Accepted {
     op: u32,
-    /// Which process, by node and generation, has forwarded it, if one has.
+    /// The node and generation of the process that forwarded the request, if any.
     forwarded_by: Option<(u32, u32)>,
 }
 
@@ -42,13 +43,13 @@ struct Choice {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum CallState {
-    /// On its way, or lost with a crash.
+    /// In flight, or lost in a crash.
     Elsewhere,
-    /// A node works on it.
+    /// A node is processing the call.
     Open,
-    /// Answered.
+    /// The node has replied.
     Answered,
-    /// Nobody waits any more: an answer is allowed, not owed.
+    /// The client has stopped waiting. A reply is allowed but not required.
     Gone,
 }
 
@@ -63,7 +64,7 @@ impl Answers {
         }
     }
 
-    /// A new call of an operation; they are numbered in order.
+    /// Records a new call for `op`. Calls are numbered in order.
     pub(crate) fn call_made(&mut self, op: u32) {
         while self.chosen.len() <= op as usize {
             self.chosen.push(Vec::new());
@@ -71,7 +72,7 @@ impl Answers {
         self.calls.push((op, CallState::Elsewhere));
     }
 
-    /// Which operation a call belongs to, if there is such a call.
+    /// Returns the operation that `call` belongs to, if the call exists.
     pub(crate) fn op_of_call(&self, call: usize) -> Option<u32> {
         self.calls.get(call).map(|(op, _)| *op)
     }
@@ -80,7 +81,7 @@ impl Answers {
         self.calls[call].1 = CallState::Open;
     }
 
-    /// The node that had it has crashed.
+    /// Records that the node processing `call` has crashed.
     pub(crate) fn call_lost(&mut self, call: usize) {
         self.calls[call].1 = CallState::Elsewhere;
     }
@@ -91,7 +92,7 @@ impl Answers {
         }
     }
 
-    /// The first call that a node has and has not answered, with its operation.
+    /// Returns the operation of the first call that a node has received but not answered.
     pub(crate) fn first_open(&self) -> Option<u32> {
         self.calls.iter().find(|(_, state)| *state == CallState::Open).map(|(op, _)| *op)
     }
@@ -105,33 +106,39 @@ impl Answers {
             Some(CallState::Gone) => Ok(()),
             state => {
                 let name = node_name(node);
-                broken(Property::AnsweredOnce, format!("{name} answered call {call}, which is {state:?} for it"))
+                broken(
+                    Property::AnsweredOnce,
+                    format!("{name} answered call {call}, which is not open on that node (state: {state:?})"),
+                )
             }
         }
     }
 
-    /// A boot of a node begins: its coordinator counts from 1 again.
+    /// Records that `node` has started. Its request numbering begins again.
     pub(crate) fn booted(&mut self, node: usize) {
         self.accepted[node].clear();
     }
 
-    /// A coordinator has accepted a call's operation.
+    /// Records that a coordinator has accepted the operation of `call`.
     pub(crate) fn accepted(&mut self, node: usize, call: usize) {
         self.accepted[node].push(Accepted { op: self.calls[call].0, forwarded_by: None });
     }
 
-    /// A process lets another node coordinate one of its requests, under that name.
+    /// Records that a process forwarded its request `counter` to another coordinator, under the ID `request_id`.
     pub(crate) fn forwarded(&mut self, (node, generation): (usize, u32), counter: u64, once: RequestId) {
         if let Some(op) = self.op_of(node, counter) {
             self.forwarded.insert(once, Accepted { op, forwarded_by: Some((node as u32, generation)) });
         }
     }
 
-    /// A coordinator has accepted a write that another one forwards.
+    /// Records that a coordinator has accepted a forwarded write, and checks that it was really forwarded.
     pub(crate) fn taken_over(&mut self, node: usize, once: RequestId) -> Judgement {
         let Some(&accepted) = self.forwarded.get(&once) else {
             let name = node_name(node);
-            return broken(Property::OneEffect, format!("{name} coordinates {once:?}, which nobody forwarded"));
+            return broken(
+                Property::OneEffect,
+                format!("{name} is coordinating request {once:?}, which no node forwarded"),
+            );
         };
         self.accepted[node].push(accepted);
         Ok(())
@@ -142,17 +149,18 @@ impl Answers {
         self.accepted[node].get(usize::try_from(place).ok()?)
     }
 
-    /// Which operation a coordinator's request is.
+    /// Returns the operation behind a coordinator's request.
     pub(crate) fn op_of(&self, node: usize, counter: u64) -> Option<u32> {
         self.accepted_as(node, counter).map(|accepted| accepted.op)
     }
 
-    /// Which process has forwarded a coordinator's request, if one has.
+    /// Returns the process that forwarded a coordinator's request, if any.
     pub(crate) fn asked_of(&self, node: usize, counter: u64) -> Option<(u32, u32)> {
         self.accepted_as(node, counter)?.forwarded_by
     }
 
-    /// A version was chosen for a request that its client has made to this process.
+    /// Records a version for an operation that the client sent to this process, and checks that it is the process's
+    /// first.
     pub(crate) fn chose(&mut self, (node, generation): (u32, u32), op: u32, version: Version) -> Judgement {
         let choices = &mut self.chosen[op as usize];
         let before = choices.iter().find(|choice| choice.node == node && choice.generation == generation);
@@ -160,30 +168,30 @@ impl Answers {
             let (first, second) = (show(before.version), show(version));
             return broken(
                 Property::OneEffect,
-                format!("one coordinator chose {first} and then {second} for one write"),
+                format!("one coordinator assigned version {first} and then {second} to the same write"),
             );
         }
         choices.push(Choice { node, generation, version });
         Ok(())
     }
 
-    /// A version that a process had chosen, or let another node choose, will never be anybody's: it may choose another.
+    /// Records that a version was withdrawn and will never be stored, so the responsible process may assign another.
     pub(crate) fn withdrew(&mut self, op: u32, version: Version) {
         self.chosen[op as usize].retain(|choice| choice.version != version);
     }
 
-    /// All versions that were chosen for an operation: more than one if coordinators crashed between its attempts.
+    /// Returns all versions assigned to `op`. There can be more than one if coordinators crashed between its attempts.
     pub(crate) fn versions_of(&self, op: u32) -> impl Iterator<Item = Version> + '_ {
         self.chosen.get(op as usize).into_iter().flatten().map(|choice| choice.version)
     }
 
-    /// A write was answered with a version: it is one that was chosen for it.
+    /// Checks that the version in a write's response was assigned to that write.
     pub(crate) fn write_answered(&self, op: u32, version: Version) -> Judgement {
         if version.is_absent() || self.versions_of(op).any(|chosen| chosen == version) {
             return Ok(());
         }
-        let words = format!("a write was answered with {}, which was never chosen for it", show(version));
-        // A write that was forwarded is known by a name with the boot in it, which a disk that is put back gives again.
+        let words = format!("a write was answered with version {}, which was never assigned to it", show(version));
+        // The ID of a forwarded write contains the boot number, which a rolled-back disk can repeat.
         broken(Property::OneEffect, words).map_err(|broken| Broken { leans_on_disks: true, ..broken })
     }
 }
@@ -201,7 +209,7 @@ mod tests {
     fn two_answers_to_one_call_are_seen() {
         let mut answers = Answers::new(1, 1, 0);
         answers.call_made(0);
-        assert!(answers.answered(0, 0).is_err(), "it has not arrived");
+        assert!(answers.answered(0, 0).is_err(), "the call has not arrived yet");
         answers.call_arrived(0);
         assert!(answers.answered(0, 0).is_ok());
         assert!(answers.answered(0, 0).is_err());
@@ -218,7 +226,7 @@ mod tests {
         assert!(answers.chose((0, 1), 2, version(5)).is_ok());
         assert!(
             answers.chose((0, 2), 2, version(6)).is_ok(),
-            "another life of the coordinator knows nothing of the first"
+            "a restarted coordinator does not know its earlier version"
         );
         assert!(answers.chose((0, 2), 2, version(7)).is_err());
         assert!(answers.write_answered(2, version(5)).is_ok());

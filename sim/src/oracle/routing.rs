@@ -1,4 +1,4 @@
-//! Which oracle looks at what: an arm for each thing that can be [`Seen`].
+//! Dispatches each [`Seen`] to the oracles that need it.
 
 use super::acked_writes::Ledger;
 use super::availability::Available;
@@ -13,8 +13,9 @@ use quorate_core::types::keyspace::Versions;
 use quorate_traces::Do;
 
 impl Oracles {
-    /// Of a key that a chain keeps: its order of updates is not that of copies which merge. Its history tells whether it holds, and
-    /// in the end its copies are the same.
+    /// Handles observations about chain-replicated keys, and returns whether it did. Chains order their updates instead
+    /// of merging them, so most oracles do not apply: these keys are checked through their history and for convergence
+    /// at the end.
     fn tell_of_chain(&mut self, keys: &Keys, seen: &Seen<'_>, docket: &mut Docket) -> bool {
         let is_chained = |key: usize| keys[key].is_chained();
         match seen {
@@ -43,7 +44,7 @@ impl Oracles {
                     docket.enter(
                         None,
                         op,
-                        broken(Property::Available, "a client's name was refused, and it is a good one"),
+                        broken(Property::Available, "a valid client ID was refused as not registered"),
                     );
                 }
             }
@@ -60,7 +61,7 @@ impl Oracles {
         true
     }
 
-    /// Who looks at what.
+    /// Dispatches one observation.
     pub(super) fn tell(&mut self, keys: &Keys, seen: Seen<'_>, docket: &mut Docket) {
         if self.tell_of_chain(keys, &seen, docket) {
             return;
@@ -189,7 +190,8 @@ impl Oracles {
             Seen::Deceived { node } => drop(self.deceived.insert(node)),
             Seen::CountsOnCopy { node, vouchers } => {
                 let words = format!(
-                    "{} counts, on an older copy of its disk, and all but {vouchers} others remember more of it",
+                    "{} became a full member on a stale copy of its disk, although all but {vouchers} peers \
+                     remember a later state of it",
                     node_name(node)
                 );
                 docket.enter(None, None, broken(Property::NothingVanishes, words));
@@ -224,7 +226,7 @@ impl Oracles {
             Seen::Gossips { by, rumours } => docket.enter(None, None, self.presence.says(by, rumours)),
             Seen::Time { at } => docket.enter(None, None, self.presence.at(at).and(self.elects.at(at))),
             Seen::Unplanned => {
-                // These know from the plan that nothing else goes wrong.
+                // These oracles rely on the plan to know that no other faults occur.
                 self.elects = Elects::default();
                 self.presence.unplanned();
                 self.available = Available::default();
@@ -234,20 +236,22 @@ impl Oracles {
             Seen::WrongFrame { why } => docket.enter(None, None, broken(Property::SoundFrames, why)),
             Seen::RanOut { why } => docket.enter(None, None, broken(Property::Liveness, why)),
             Seen::Sums { node, says, holds } if says != holds => {
-                let words =
-                    format!("{} says that a partition comes to {says:x}; on its disk it is {holds:x}", node_name(node));
+                let words = format!(
+                    "{} reports Merkle hash {says:x} for a partition, but its disk hashes to {holds:x}",
+                    node_name(node)
+                );
                 docket.enter(None, None, broken(Property::HonestSums, words));
             }
             Seen::CalledEqual { node, asker, is_same: false } => {
                 let (node, asker) = (node_name(node), node_name(asker));
-                let words = format!("{node} tells {asker} that both hold the same, and they do not");
+                let words = format!("{node} told {asker} that their replicas are equal, but they differ");
                 docket.enter(None, None, broken(Property::HonestSums, words));
             }
             Seen::Sums { .. } | Seen::CalledEqual { .. } => {}
             Seen::Restless { node, with, keys } => {
                 let (node, with) = (node_name(node), node_name(with));
                 let words = format!(
-                    "nothing is written any more, and {node} finds {keys} keys that it and {with} hold differently"
+                    "writes have stopped, but {node} still finds {keys} keys that differ between it and {with}"
                 );
                 docket.enter(None, None, broken(Property::QuietAtRest, words));
             }

@@ -1,8 +1,9 @@
-//! No value of a `siblings` key goes before somebody who had seen it writes again; and then it goes for good.
+//! Sibling oracle: a value of a `siblings` key disappears only when a write that saw it replaces it, and then never
+//! returns.
 //!
-//! This oracle reads no contexts, since those are what may be wrong. Each put of such a key has a value of its own, so the
-//! values that a client was given tell which puts it has seen. A put whose value is not there in the end must have been
-//! seen by some other write, or have been there when a deletion looked for what there was to delete.
+//! The oracle does not use causal contexts, since they are what is being tested. Each put to such a key has a unique
+//! value, so the values that a client received show which puts it has seen. If a put's value is absent at the end,
+//! another write must have seen it, or it must have existed when a delete without a context read the key.
 
 use super::property::{Judgement, Property, broken, node_name, show};
 use crate::digest::value_hash;
@@ -13,24 +14,24 @@ use quorate_traces::Do;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Operations by their places in the table.
+/// A set of operations, as indexes into the operation table.
 type Ops = BTreeSet<u32>;
 
-/// What clients and writes have truly seen.
+/// Tracks which puts each client and each write has actually seen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Siblings {
-    /// For each key whose put a value is.
+    /// The put that wrote each value, by key and value hash.
     putters: BTreeMap<(u32, u64), u32>,
-    /// For each client and key the puts that it last saw the values of.
+    /// For each client and key, the puts whose values the client last saw.
     known: BTreeMap<(u32, u32), Ops>,
-    /// For each write the puts that its client had seen and said so.
+    /// For each write, the puts covered by the context that its client sent.
     saw: BTreeMap<u32, Ops>,
-    /// For each deletion by somebody who had seen nothing: all puts that there may have been to delete.
+    /// For each delete without a context and each TTL change, all puts that it may have replaced.
     swept: BTreeMap<u32, Ops>,
 }
 
 impl Siblings {
-    /// A client begins an operation; it `presents` what it has seen, or not.
+    /// Records the start of an operation. `has_context` is true if the client sent a causal context.
     pub(crate) fn began(&mut self, op: u32, record: &OpRecord, presents: bool) {
         if let (Do::Put, Some(value)) = (record.what, &record.value) {
             self.putters.insert((record.key, value_hash(value)), op);
@@ -41,7 +42,8 @@ impl Siblings {
         }
     }
 
-    /// A version was chosen for a write of a key. True if it stands for any put that there was, as far as is known here.
+    /// Records that a version was assigned to a write. Returns `true` if the write may replace any earlier put of the
+    /// key.
     pub(crate) fn chose(&mut self, op: u32, key: u32, what: Option<Do>) -> bool {
         let is_blind = self.saw.get(&op).is_none_or(Ops::is_empty);
         let sweeps = what == Some(Do::Expire) || what == Some(Do::Delete) && is_blind;
@@ -52,24 +54,24 @@ impl Siblings {
         sweeps
     }
 
-    /// All puts of a key so far.
+    /// Returns all puts to `key` so far.
     pub(crate) fn puts(&self, key: u32) -> impl Iterator<Item = u32> + '_ {
         self.putters.range((key, 0)..=(key, u64::MAX)).map(|(_, put)| *put)
     }
 
-    /// Whose put a value of a key is.
+    /// Returns the put that wrote `value` to `key`.
     pub(crate) fn putter(&self, key: u32, value: &[u8]) -> Option<u32> {
         self.putters.get(&(key, value_hash(value))).copied()
     }
 
-    /// An operation ended, with these values if it read some.
+    /// Records the end of an operation, with the values that it read, if any.
     pub(crate) fn ended(&mut self, op: u32, record: &OpRecord, values: &[Bytes]) {
         if record.ending != Ending::Ok {
             return;
         }
         let seen = match record.what {
             Do::Get => values.iter().filter_map(|value| self.putter(record.key, value)).collect(),
-            // It found nothing that could end, and was told of nothing.
+            // The TTL change found no value to update, so the client received no context.
             Do::Expire if !self.swept.contains_key(&op) => Ops::new(),
             Do::Put | Do::Delete | Do::Expire | Do::Swap => {
                 let mut seen = self.saw.get(&op).cloned().unwrap_or_default();
@@ -80,8 +82,9 @@ impl Siblings {
         self.known.insert((record.client, record.key), seen);
     }
 
-    /// The end of a key: `survivors` are the acknowledged writes that must have survived, `versions_of` all versions that
-    /// were chosen for an operation; `may_have_ended` says whether its value may be gone by itself.
+    /// Checks the final records of a key. `survivors` are the acknowledged writes that must have survived,
+    /// `versions_of` returns all versions assigned to an operation, and `may_have_expired` returns whether its value
+    /// may have expired.
     pub(crate) fn settle<V: Iterator<Item = Version>>(
         &self,
         held: &[(usize, Option<&Record>)],
@@ -98,7 +101,8 @@ impl Siblings {
                 if is_put && !stands(version) && !gone(op) && !may_have_ended(op) {
                     let (name, version, held) = (node_name(node), show(version), told(values));
                     let words = format!(
-                        "{version} was acknowledged, and nobody who had seen it wrote again; yet in the end {name} holds {held}"
+                        "{version} was acknowledged and no later write saw it, but at the end of the run {name} \
+                         holds {held}"
                     );
                     return (broken(Property::NoLostAck, words), Some(op));
                 }
@@ -110,7 +114,7 @@ impl Siblings {
                     {
                         let (name, old, version) = (node_name(node), show(old), show(version));
                         let words =
-                            format!("{old} was replaced by {version}, which was acknowledged, but {name} has it still");
+                            format!("{old} was replaced by the acknowledged {version}, but {name} still holds it");
                         return (broken(Property::NoLostAck, words), Some(op));
                     }
                 }
@@ -172,9 +176,11 @@ mod tests {
                 bytes_max: 999,
                 is_alone: false,
             };
-            Some(quorate_core::types::version::Siblings::mint(held, &put).expect("numbers rise").record)
+            Some(
+                quorate_core::types::version::Siblings::mint(held, &put).expect("the sequence numbers increase").record,
+            )
         };
-        sequences.iter().fold(None, mint).expect("there is one").into()
+        sequences.iter().fold(None, mint).expect("there is at least one sequence number").into()
     }
 
     #[test]

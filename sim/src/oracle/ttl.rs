@@ -1,8 +1,8 @@
-//! Values end when it was said, and not before.
+//! TTL oracle: a value expires at its deadline, and not before.
 //!
-//! When that is, a clock says that nobody else reads: the wall of the node which named the write. So a value may be gone
-//! once any wall has come that far, and must be gone once all of them have. Between the two lies what clocks disagree
-//! about, and a second for what is known of the clocks of others.
+//! The deadline is based on the wall clock of the node that assigned the write's version, which no other node can read.
+//! So a value may be gone once any wall clock has reached the deadline, and must be gone once all have. The tolerance
+//! between the two is the clock skew, plus one second for imprecise knowledge of other nodes' clocks.
 
 use super::property::{Judgement, Property, broken, show};
 use quorate_core::types::time::Duration;
@@ -13,19 +13,19 @@ use std::collections::BTreeMap;
 
 const SLACK: Duration = Duration::from_secs(1);
 
-/// What all walls show, at least and at most.
+/// The minimum and maximum of all wall clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Walls {
     pub(crate) least: Hlc,
     pub(crate) most: Hlc,
 }
 
-/// When the values of writes end, by operation; absent where that follows from what they replaced.
+/// The expiry time of each write with a TTL, by operation. `None` if it depends on the value that the write replaced.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ends(BTreeMap<u32, Option<Hlc>>);
 
 impl Ends {
-    /// A version was chosen for a write whose value lasts so long, by a node whose wall showed this.
+    /// Records that a node whose wall clock read `wall_clock` assigned a version to a write with this TTL.
     pub(crate) fn chose(&mut self, op: u32, lasts: Lasts, wall: Hlc) {
         let ends = match lasts {
             Lasts::For(micros) => Some(wall.later_by(Duration::from_micros(micros))),
@@ -34,37 +34,40 @@ impl Ends {
         self.0.insert(op, ends);
     }
 
-    /// Somebody says anew when the values of these writes end, by writing them anew.
+    /// Marks the expiry of these writes as unknown, because a client changes their TTL by rewriting them.
     pub(crate) fn forget(&mut self, ops: impl Iterator<Item = u32>) {
         self.0.extend(ops.map(|op| (op, None)));
     }
 
-    /// Whether the value of a write may be gone because it has ended.
+    /// Returns whether the value written by `op` may have expired.
     pub(crate) fn may_be_gone(&self, op: u32, walls: Walls) -> bool {
         self.0.get(&op).is_some_and(|ends| ends.is_none_or(|ends| ends <= walls.most.later_by(SLACK)))
     }
 
-    /// Whether the value of a write must be gone.
+    /// Returns whether the value written by `op` must have expired.
     pub(crate) fn must_be_gone(&self, op: u32, walls: Walls) -> bool {
         self.0.get(&op).copied().flatten().is_some_and(|ends| ends.later_by(SLACK) < walls.least)
     }
 
-    /// A write was acknowledged that was asked for once, with this said of its value's end.
+    /// Checks that an acknowledged write, which had a single attempt, was stored with the requested expiry.
     pub(crate) fn stored(&self, op: u32, version: Version, expiry: Option<&Expiry>) -> Judgement {
         let says = expiry.and_then(|expiry| expiry.ends);
         match self.0.get(&op) {
             Some(None) => Ok(()),
             asked if asked.copied().flatten() == says => Ok(()),
             asked => {
-                let until = |ends: Option<Hlc>| ends.map_or("for ever".to_owned(), |ends| format!("until {ends:?}"));
+                let until = |ends: Option<Hlc>| ends.map_or("forever".to_owned(), |ends| format!("until {ends:?}"));
                 let (asked, says) = (until(asked.copied().flatten()), until(says));
-                broken(Property::EndsOnTime, format!("{} was to last {asked} and lasts {says}", show(version)))
+                broken(
+                    Property::EndsOnTime,
+                    format!("{} should be kept {asked} but was stored to be kept {says}", show(version)),
+                )
             }
         }
     }
 
-    /// It was said anew that a value ends so long from now on, or never; this is what was stored. That `took` so many microseconds:
-    /// longer than any request may, where its node stood still.
+    /// Checks the expiry that was stored for a request to set or remove a TTL. `took` is the request's duration in
+    /// microseconds, which can exceed the request timeout if its node was paused.
     pub(crate) fn said_anew(lasts: Option<Lasts>, expiry: Option<&Expiry>, took: u64, walls: Walls) -> Judgement {
         let says = expiry.and_then(|expiry| expiry.ends);
         let is_right = match (lasts, says) {
@@ -80,24 +83,25 @@ impl Ends {
         if is_right {
             return Ok(());
         }
-        let words = format!("a value was to last {lasts:?} from now on, and its end is {says:?}");
+        let words = format!("a TTL was set to {lasts:?}, but the stored expiry is {says:?}");
         broken(Property::EndsOnTime, words)
     }
 
-    /// A read returned what a key holds under this version: a value, or nothing although the write wrote one.
+    /// Checks a read of a version that wrote a value. `is_present` is true if the read returned the value, and false if
+    /// it treated it as expired.
     pub(crate) fn read(version: Version, expiry: Option<&Expiry>, is_there: bool, walls: Walls) -> Judgement {
         let ends = expiry.and_then(|expiry| expiry.ends);
         let words = match (is_there, ends) {
             (true, Some(ends)) if ends.later_by(SLACK) < walls.least => {
                 format!(
-                    "a read returned {}, whose value ended at {ends:?}; all walls show {:?}",
+                    "a read returned {}, which expired at {ends:?}; all wall clocks have reached {:?}",
                     show(version),
                     walls.least
                 )
             }
-            (false, None) => format!("a read found nothing under {}, whose value does not end", show(version)),
+            (false, None) => format!("a read found no value under {}, which has no TTL", show(version)),
             (false, Some(ends)) if ends > walls.most.later_by(SLACK) => {
-                format!("a read found nothing under {}, whose value lasts until {ends:?}", show(version))
+                format!("a read found no value under {}, which does not expire until {ends:?}", show(version))
             }
             _ => return Ok(()),
         };
@@ -132,7 +136,7 @@ mod tests {
         let until = |seconds| Expiry { said: at(100), ends: Some(at(seconds)) };
         let stored = |op, expiry: Option<Expiry>| ends.stored(op, Version::ABSENT, expiry.as_ref()).is_ok();
         assert!(stored(1, Some(until(105))) && !stored(1, Some(until(106))) && !stored(1, None));
-        assert!(stored(2, Some(until(7))) && stored(2, None), "nobody knows what there was");
+        assert!(stored(2, Some(until(7))) && stored(2, None), "the previous expiry is unknown");
         assert!(stored(3, None) && !stored(3, Some(until(105))));
         let walls = Walls { least: at(100), most: at(104) };
         let anew = |lasts, expiry: Option<Expiry>| Ends::said_anew(lasts, expiry.as_ref(), 2_000_000, walls).is_ok();

@@ -1,4 +1,5 @@
-//! No value that nobody wrote, no write both failed and visible; and B6: what a home shows of a key never goes back.
+//! Checks that every value read was written, that a failed write is never visible, and that the version a replica
+//! reports for a key never decreases.
 
 use super::property::{Judgement, Property, broken, node_name, show};
 use crate::table::Table;
@@ -9,13 +10,14 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Values {
     nodes: usize,
-    /// For each key hashes of what clients have tried to write.
+    /// For each key, the hashes of the values that clients have tried to write.
     tried: Table<BTreeSet<u64>>,
-    /// For each key the versions of writes that were called failed.
+    /// For each key, the versions of the writes that were reported as failed.
     failed: Table<Vec<Version>>,
-    /// For each key and node what it has shown in this life.
+    /// For each key and node, the versions that the node has reported in its current incarnation.
     shown: Table<Summary>,
-    /// Nodes and keys of which the node's disk holds something that nobody can read: whatever it shows may be older.
+    /// The nodes and keys whose stored record is unreadable. Any version that the node reports for such a key may be
+    /// stale.
     damaged: BTreeSet<(usize, usize)>,
 }
 
@@ -30,35 +32,36 @@ impl Values {
         }
     }
 
-    /// A client is about to write this.
+    /// Records that a client is about to write `value`.
     pub(crate) fn tried(&mut self, key: usize, value: u64) {
         self.tried[key].insert(value);
     }
 
-    /// A client was told that its write did not happen and never will.
+    /// Records that a client was told that its write did not take effect and never will.
     pub(crate) fn failed(&mut self, key: usize, version: Version) {
         self.failed[key].push(version);
     }
 
-    /// A client has read this.
+    /// Checks the result of a client's read.
     pub(crate) fn read(&self, key: usize, version: Version, value: Option<u64>) -> Judgement {
         if let Some(value) = value
             && !self.tried[key].contains(&value)
         {
-            let words = format!("a read returned a value under {} that nobody wrote", show(version));
+            let words = format!("a read returned a value under {} that no client wrote", show(version));
             return broken(Property::NoInventedValue, words);
         }
         if self.failed[key].contains(&version) {
-            let words = format!("a read returned {}, whose write was answered as failed", show(version));
+            let words = format!("a read returned {}, whose write was reported as failed", show(version));
             return broken(Property::NoInventedValue, words);
         }
         Ok(())
     }
 
-    /// A home shows what it holds: in an answer, or after its recovery.
+    /// Checks the versions that a replica reports in a reply or after recovery.
     pub(crate) fn shows(&mut self, node: usize, key: usize, summary: &Summary) -> Judgement {
         if self.damaged.contains(&(node, key)) {
-            let words = format!("{} shows {}, and cannot read what it holds", node_name(node), show(summary));
+            let words =
+                format!("{} reports {} although its stored record is unreadable", node_name(node), show(summary));
             return broken(Property::VersionsForward, words);
         }
         let shown = &mut self.shown[key * self.nodes + node];
@@ -67,26 +70,26 @@ impl Values {
             return Ok(());
         }
         let (name, before) = (node_name(node), show(&*shown));
-        broken(Property::VersionsForward, format!("{name} showed {before} and now shows {}", show(summary)))
+        broken(Property::VersionsForward, format!("{name} reported {before} earlier and now reports {}", show(summary)))
     }
 
-    /// A node has cleared what it held of a key, since others keep it now, or it could not be read.
+    /// Records that a node has deleted its record of `key`, because the key moved or the record was unreadable.
     pub(crate) fn vacated(&mut self, node: usize, key: usize) {
         self.damaged.remove(&(node, key));
         self.shown[key * self.nodes + node] = Summary::ABSENT;
     }
 
-    /// What a node holds of a key cannot be read any more.
+    /// Records that a node's record of `key` has become unreadable.
     pub(crate) fn damaged(&mut self, node: usize, key: usize) {
         self.damaged.insert((node, key));
     }
 
-    /// A node's disk is another one.
+    /// Records that a node's disk was replaced.
     pub(crate) fn replaced(&mut self, node: usize) {
         self.damaged.retain(|(damaged, _)| *damaged != node);
     }
 
-    /// A node begins a new life, or one whose disk was harmed on purpose.
+    /// Forgets what a node has reported, because it starts as a new incarnation or on a damaged disk.
     pub(crate) fn reborn(&mut self, node: usize) {
         (node..self.shown.len()).step_by(self.nodes).for_each(|at| self.shown[at] = Summary::ABSENT);
     }
@@ -115,7 +118,7 @@ mod tests {
         values.reborn(0);
         assert!(values.shows(0, 0, &version(4).into()).is_ok());
         values.damaged(0, 0);
-        assert!(values.shows(0, 0, &version(9).into()).is_err(), "it cannot know that this is the newest");
+        assert!(values.shows(0, 0, &version(9).into()).is_err(), "the unreadable record may have been newer");
         assert!(values.shows(1, 0, &version(9).into()).is_ok());
         values.replaced(0);
         assert!(values.shows(0, 0, &version(9).into()).is_ok());

@@ -1,7 +1,8 @@
-//! D5: a voter that has answered a leader gives no vote for an election's time, be it started again meanwhile.
+//! Checks that a voter that has acknowledged a leader's heartbeat grants no vote for one election timeout, even if it
+//! restarts meanwhile.
 //!
-//! Leases stand on it. That two leaders give them at once takes a cut, a restart, an election and a read within one lease; the vote
-//! that makes it possible shows far sooner.
+//! Read leases depend on this. Two leaders granting leases at once would take a partition, a restart, an election and a
+//! read within one lease period; the early vote that makes it possible is far easier to catch.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::io::message::ConfigLogMessage;
@@ -12,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Votes {
-    /// In microseconds.
+    /// The election timeout, in microseconds.
     election: u64,
-    /// When each machine last answered a leader, by its own monotonic clock, which outlives its processes.
+    /// When each machine last acknowledged a leader, by its own monotonic clock, which survives process restarts.
     answered: BTreeMap<usize, Instant>,
-    /// Elections that a leader has asked for itself: it gives no lease any more.
+    /// The terms of elections started by a leadership transfer. The old leader has stopped granting leases.
     called: BTreeSet<Term>,
 }
 
@@ -25,7 +26,7 @@ impl Votes {
         Self { election, ..Self::default() }
     }
 
-    /// A voter says something; `beat` names the heartbeat that it has just heard, if it has.
+    /// Checks a voter's message. `heartbeat` identifies the heartbeat that it has just received, if any.
     pub(super) fn says(
         &mut self,
         node: usize,
@@ -34,15 +35,17 @@ impl Votes {
         said: &ConfigLogMessage,
     ) -> Judgement {
         match *said {
-            // An answer that has waited for the disk is about an earlier moment.
+            // An acknowledgement that waited for the disk refers to an earlier heartbeat, and is ignored.
             ConfigLogMessage::Heard { sent, .. } if beat == Some(sent) => drop(self.answered.insert(node, at)),
             ConfigLogMessage::RequestVote { term, is_called: true, .. } => drop(self.called.insert(term)),
             ConfigLogMessage::Vote { asked, is_given: true, .. } if !self.called.contains(&asked) => {
                 let waited = self.answered.get(&node).map(|answered| at.since(*answered).as_micros());
                 if let Some(waited) = waited.filter(|waited| *waited < self.election) {
                     let (node, election) = (node_name(node), self.election);
-                    let words =
-                        format!("{node} votes {waited} µs after it answered a leader, who counts on {election}");
+                    let words = format!(
+                        "{node} granted a vote {waited} µs after acknowledging a leader, which relies on a wait \
+                             of {election} µs"
+                    );
                     return broken(Property::VotesWait, words);
                 }
             }

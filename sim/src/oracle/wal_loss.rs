@@ -1,7 +1,8 @@
-//! A log calls nothing lost that is not, and nothing whole that is not; and no node stays out without a reason.
+//! Checks that the WAL reports data loss if and only if it happened, and that no node is fenced without a reason.
 //!
-//! What was done to a disk on purpose is known: only a node whose disk was harmed may report a loss, find its store
-//! unreadable, or stay out. What was done to an earlier disk does not excuse that a new life is taken for an old copy.
+//! The oracle knows every fault injected into a disk. Only a node whose disk was damaged may report a loss, fail to
+//! open its store, or be fenced. Damage to an earlier disk does not justify mistaking a new incarnation for a stale
+//! copy of the node.
 
 use super::property::{Judgement, Property, broken, node_name};
 use quorate_core::io::effect::BlankReason;
@@ -13,19 +14,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Honest {
     nodes: Vec<State>,
-    /// Nodes from this one on were not there when the cluster was founded: they have nothing to come back with.
+    /// The number of bootstrap nodes. Nodes from this index on join later and start without any state.
     founders: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct State {
-    /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
+    /// Whether damage was injected into the node's disk. If so, it may recover less than it had, and may be fenced.
     harmed: bool,
-    /// Its log has reported a loss, and the disk is still the same: every later start must report it too.
+    /// Whether the WAL has reported a loss on the current disk. If so, every later start must report it too.
     told_loss: bool,
-    /// Its disk was taken away, or put back to an earlier time.
+    /// Whether the disk was wiped, or rolled back to an earlier state.
     replaced: bool,
-    /// The harm was done to the disk that it has now, and not only to one that was taken away.
+    /// Whether the current disk is damaged, as opposed to only one that was wiped since.
     is_present_harmed: bool,
 }
 
@@ -34,7 +35,8 @@ impl Honest {
         Self { nodes: vec![State::default(); nodes], founders }
     }
 
-    /// Something was done to the disk. It may have hit what proves an earlier loss: then nothing tells of that any more.
+    /// Records damage to the disk. It may have destroyed the evidence of an earlier loss, which then need not be
+    /// reported again.
     pub(crate) fn harmed(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         (state.harmed, state.is_present_harmed, state.told_loss) = (true, true, false);
@@ -44,27 +46,27 @@ impl Honest {
         self.nodes[node].harmed
     }
 
-    /// The disk is another one.
+    /// Records that the disk was replaced, by an empty one if `is_empty`.
     pub(crate) fn replaced(&mut self, node: usize, is_empty: bool) {
         let state = &mut self.nodes[node];
         (state.told_loss, state.replaced, state.is_present_harmed) = (false, true, !is_empty);
     }
 
-    /// Whether a node has had another disk before.
+    /// Returns whether the node's disk has ever been replaced.
     pub(crate) fn was_replaced(&self, node: usize) -> bool {
         self.nodes[node].replaced
     }
 
-    /// A process began, and its log says what it has lost.
+    /// Checks the losses that the WAL reports when a process starts.
     pub(crate) fn started(&mut self, node: usize, lost: &[wal::Lost]) -> Judgement {
         let State { harmed, told_loss, .. } = &mut self.nodes[node];
         let name = node_name(node);
         if !lost.is_empty() && !*harmed {
-            let words = format!("the log of {name} reports a loss, but nothing harmed its disk: {lost:?}");
+            let words = format!("the WAL of {name} reports a loss although its disk was not damaged: {lost:?}");
             return broken(Property::HonestLog, words);
         }
         if *told_loss && lost.is_empty() {
-            let words = format!("the log of {name} reported a loss at an earlier start and none now");
+            let words = format!("the WAL of {name} reported a loss at an earlier start but reports none now");
             return broken(Property::HonestLog, words);
         }
         *told_loss |= !lost.is_empty();
@@ -73,7 +75,9 @@ impl Honest {
 
     pub(crate) fn shortened(node: usize, synced: LogPosition, recovered: LogPosition) -> Judgement {
         let name = node_name(node);
-        let words = format!("the log of {name} was durable up to {synced}, ends at {recovered}, and reports no loss");
+        let words = format!(
+            "the WAL of {name} was durable up to position {synced} but ends at {recovered}, and reports no loss"
+        );
         broken(Property::HonestLog, words)
     }
 
@@ -81,7 +85,7 @@ impl Honest {
         if self.is_harmed(node) {
             return Ok(());
         }
-        let words = format!("{} cannot open its store, but nothing harmed its disk: {why}", node_name(node));
+        let words = format!("{} cannot open its store although its disk was not damaged: {why}", node_name(node));
         broken(Property::HonestLog, words)
     }
 
@@ -90,14 +94,14 @@ impl Honest {
             BlankReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. } => {
                 self.nodes[node].is_present_harmed
             }
-            // Nobody is removed unless the run says so.
+            // A node is removed only when the run requests it.
             BlankReason::Removed => true,
             _ => self.is_harmed(node) || node >= self.founders,
         };
         if is_excused {
             return Ok(());
         }
-        let words = format!("{} stays out ({reason:?}), but nothing harmed its disk", node_name(node));
+        let words = format!("{} is fenced ({reason:?}) although its disk was not damaged", node_name(node));
         broken(Property::Liveness, words)
     }
 }
@@ -110,7 +114,7 @@ mod tests {
     fn a_loss_is_told_until_something_else_is_done_to_the_disk() {
         let lost = [wal::Lost { first: LogPosition(1), last: None, label: None }];
         let mut honest = Honest::new(1, 1);
-        assert!(honest.started(0, &lost).is_err(), "nothing was done to it");
+        assert!(honest.started(0, &lost).is_err(), "the disk was not damaged");
         honest.harmed(0);
         assert!(honest.started(0, &lost).is_ok() && honest.started(0, &[]).is_err());
         honest.harmed(0);

@@ -1,4 +1,4 @@
-//! Many seeds on all cores, and the sum of what they found.
+//! Sweeps: runs many seeds on all cores and summarizes the results.
 
 pub mod runner;
 pub mod summary;

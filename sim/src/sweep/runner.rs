@@ -1,7 +1,7 @@
-//! Sweeps: many seeds on all cores, one seed per thread, and a result that does not depend on the threads.
+//! Sweep runner: runs many seeds in parallel, with a result that does not depend on the threads.
 //!
-//! Every run is single-threaded and deterministic; only the sweep around it uses threads. What is found is reported the
-//! moment it is found, and put in order of seeds at the end.
+//! Each run is single-threaded and deterministic; only the sweep around it uses threads. Results are reported as they
+//! are found, and sorted by seed at the end.
 
 use crate::audit::Audit;
 use crate::generate::{DrawOptions, draw};
@@ -13,83 +13,83 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is swept.
+/// The parameters of a sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
-    /// What is drawn from each seed.
+    /// The options for generating each seed's plan.
     pub options: DrawOptions,
-    /// Which seeds.
+    /// The range of seeds.
     pub seeds: Range<u64>,
-    /// Every `shard.1`-th of them, from the `shard.0`-th on.
+    /// The shard index and shard count: run every `shard.1`-th seed, starting at offset `shard.0`.
     pub shard: (u64, u64),
-    /// How many threads.
+    /// The number of threads.
     pub threads: usize,
-    /// Ends after so many failures; `None` goes on.
+    /// The number of failures after which the sweep stops, or `None` to run all seeds.
     pub failures_max: Option<u64>,
-    /// Microseconds of wall time, for whoever wants to know what a seed takes.
+    /// Returns the wall-clock time in microseconds. Used only to measure how long each seed takes.
     pub micros: fn() -> u64,
 }
 
-/// Something that happened in a sweep.
+/// A progress event of a sweep.
 #[derive(Debug)]
 pub enum News<'a> {
-    /// A seed has been run, and nothing was broken.
+    /// A seed finished without a violation.
     Passed(&'a Report, Took),
-    /// A seed has failed.
+    /// A seed violated a property.
     Failed(&'a Plan, &'a Report, Took),
 }
 
-/// How long it took to draw and run a seed, in microseconds.
+/// The time taken to generate and run one seed, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Took(pub u64);
 
-/// What became of one seed.
+/// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
     /// The seed.
     #[serde(with = "quorate_traces::names::seed")]
     pub seed: u64,
-    /// In one word.
+    /// The overall verdict.
     pub verdict: VerdictWord,
-    /// The kind of failure.
+    /// The kind of failure: the violated property and the key's prefix.
     pub signature: Option<String>,
-    /// What happened.
+    /// A description of the violation.
     pub words: Option<String>,
-    /// The fold over the run.
+    /// The digest of the run.
     #[serde(with = "quorate_traces::names::digest")]
     pub digest: u64,
-    /// How many events.
+    /// The number of events processed.
     pub events: u64,
 }
 
-/// What became of all.
+/// The combined result of all seeds of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// Those that did not end well, in order.
+    /// The seeds that failed or had no verdict, sorted by seed.
     pub bad: Vec<SeedResult>,
-    /// Events of all runs.
+    /// The total number of events.
     pub events: u64,
-    /// Messages of all runs.
+    /// The total number of delivered messages.
     pub deliveries: u64,
-    /// Virtual time of all runs, in microseconds.
+    /// The total simulated time, in microseconds.
     pub sim_time: u64,
-    /// Client operations of all runs.
+    /// The total number of client operations.
     pub operations: u64,
-    /// What fired and mattered, and the marks reached.
+    /// The faults that fired and had an effect, and the coverage points that were reached.
     pub audit: Audit,
-    /// The seed with the most events, the first of equals; and how many.
+    /// The seed with the most events (the lowest, on a tie), and its event count.
     pub largest: (u64, u64),
-    /// The digests of all runs, folded in order of seeds: one number for the whole sweep.
+    /// One digest for the whole sweep, combined from those of all runs.
     #[serde(with = "quorate_traces::names::digest")]
     pub digest: u64,
-    /// It was asked to stop before the end.
+    /// Whether the sweep was cancelled before it finished.
     pub interrupted: bool,
 }
 
 impl Summary {
-    /// How many seeds broke a promise.
+    /// Returns the number of seeds that violated a property.
     pub fn failures(&self) -> u64 {
         self.bad.iter().filter(|result| result.verdict == VerdictWord::Violation).count() as u64
     }
@@ -102,7 +102,7 @@ impl Summary {
         self.operations += report.history.len() as u64;
         self.audit.add(&report.audit);
         self.largest = larger(self.largest, (report.seed, report.events));
-        // Addition commutes, so the threads' order leaves no mark.
+        // Addition is commutative, so the order in which threads finish does not matter.
         self.digest = self.digest.wrapping_add(report.digest ^ report.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         if report.verdict != VerdictWord::Ok {
             self.bad.push(SeedResult {
@@ -116,7 +116,7 @@ impl Summary {
         }
     }
 
-    /// Adds what another sweep of the same options found.
+    /// Adds the results of another sweep with the same options.
     pub fn merge(&mut self, other: &Self) {
         self.seeds += other.seeds;
         self.events += other.events;
@@ -132,7 +132,7 @@ impl Summary {
     }
 }
 
-/// Of two seeds the one with more events, the first of equals.
+/// Returns the `(seed, events)` pair with more events, or the lower seed on a tie.
 pub(crate) fn larger(one: (u64, u64), other: (u64, u64)) -> (u64, u64) {
     match one.1.cmp(&other.1) {
         std::cmp::Ordering::Greater => one,
@@ -141,8 +141,10 @@ pub(crate) fn larger(one: (u64, u64), other: (u64, u64)) -> (u64, u64) {
     }
 }
 
-/// Runs every seed. `news` is called from many threads, one at a time. Whether to stop is asked again and again, in the midst of
-/// a seed too: that one is not counted.
+/// Runs every seed of the sweep.
+///
+/// `on_event` is called from many threads, but never concurrently. `is_cancelled` is polled regularly, even during a
+/// run; a cancelled run is not counted.
 pub fn sweep(sweep: &Sweep, is_to_stop: &(dyn Fn() -> bool + Sync), news: &(dyn Fn(News<'_>) + Sync)) -> Summary {
     let next = AtomicU64::new(sweep.seeds.start + sweep.shard.0);
     let failures = AtomicU64::new(0);

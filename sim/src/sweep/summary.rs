@@ -1,8 +1,8 @@
-//! What a sweep found, as a file that can be added to others: the same seeds give the same bytes, however they were
-//! spread over threads, processes and machines.
+//! Sweep reports that can be saved and merged. The same seeds give the same bytes, however they were spread over
+//! threads, processes and machines.
 //!
-//! So nothing in here comes from a clock or from the order in which threads finished. Shards are added with
-//! [`Tally::add`]; when all are in, the result is the tally of the sweep that was never split.
+//! Nothing in a report depends on a clock or on the order in which threads finished. Shards are merged with
+//! [`Tally::add`]; once all are present, the result equals the report of an unsharded sweep.
 
 use crate::audit::Count;
 use crate::oracle::Property;
@@ -13,70 +13,70 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// The version of the form.
+/// The version of the file format.
 const SCHEMA: u32 = 1;
-/// Failing seeds of one property that a report names.
+/// The maximum number of failing seeds that a report lists per property.
 const NAMED_MAX: usize = 50;
 
-/// Which sweep: tallies of equal sweeps can be added.
+/// Identifies a sweep. Only reports of the same sweep can be merged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Swept {
-    /// The version of this form.
+    /// The version of the file format.
     schema: u32,
-    /// The commit of the build.
+    /// The commit that the build was made from.
     pub commit: String,
-    /// Fingerprint of the sources that decide what a run does.
+    /// The fingerprint of the sources that determine a run's behaviour.
     pub core: String,
-    /// The scenario.
+    /// The name of the scenario.
     pub scenario: String,
-    /// The flags that select the same runs again.
+    /// The command-line flags that select the same runs again.
     pub flags: String,
     /// The first seed.
     pub from: u64,
-    /// The seed after the last.
+    /// The end of the seed range, exclusive.
     pub to: u64,
-    /// Into how many shards it was split.
+    /// The number of shards that the sweep was split into.
     pub shards: u64,
 }
 
 /// The result of a sweep, or of some of its shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// Of what.
+    /// The sweep that this report belongs to.
     pub swept: Swept,
-    /// Which shards are in.
+    /// The shards included so far.
     pub parts: BTreeSet<u64>,
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// Of these, how many did not end well, in order.
+    /// The seeds that failed or had no verdict, sorted by seed.
     pub bad: Vec<SeedResult>,
-    /// Events of all runs.
+    /// The total number of events.
     pub events: u64,
-    /// Messages of all runs.
+    /// The total number of delivered messages.
     pub deliveries: u64,
-    /// Client operations of all runs.
+    /// The total number of client operations.
     pub operations: u64,
-    /// Virtual time of all runs, in microseconds.
+    /// The total simulated time, in microseconds.
     pub sim_time: u64,
-    /// One number for all digests.
+    /// One digest combined from those of all runs.
     #[serde(with = "quorate_traces::names::digest")]
     pub digest: u64,
-    /// The seed with the most events, the first of equals; and how many.
+    /// The seed with the most events (the lowest, on a tie), and its event count.
     pub largest: (u64, u64),
-    /// Seeds that were run again in another process.
+    /// The number of seeds that were rerun in another process to check determinism.
     pub run_twice: u64,
-    /// Those that came out otherwise.
+    /// The seeds whose rerun gave a different result.
     pub diverged: BTreeSet<u64>,
-    /// For each kind of fault: planned, fired, mattered.
+    /// For each fault kind, how often it was planned, fired and had an effect.
     pub faults: BTreeMap<String, Count>,
-    /// The marks reached.
+    /// The coverage points that were reached, with their counts.
     pub marks: BTreeMap<String, u64>,
-    /// It was stopped before its end.
+    /// Whether the sweep was cancelled before it finished.
     pub interrupted: bool,
 }
 
 impl Swept {
-    /// A sweep over these seeds.
+    /// Describes a sweep over `seeds`.
     pub fn new(
         commit: &str,
         core: &str,
@@ -91,7 +91,7 @@ impl Swept {
 }
 
 impl Tally {
-    /// The result of one shard. A sweep that was not split is its only one.
+    /// Creates the report of shard `part`. An unsharded sweep has a single shard.
     pub fn new(swept: Swept, part: u64, summary: &Summary, run_twice: u64, diverged: BTreeSet<u64>) -> Self {
         let faults = summary.audit.kinds().filter(|(_, count)| *count != Count::default());
         let marks = summary.audit.marks();
@@ -114,19 +114,26 @@ impl Tally {
         }
     }
 
-    /// Adds other shards of the same sweep. What is in already changes nothing.
+    /// Merges other shards of the same sweep. Merging shards that are already included changes nothing.
     ///
     /// # Errors
-    /// It is of another sweep, or only some of its shards are new; in words.
+    /// Returns a message if `other` belongs to a different sweep, or if only some of its shards are new.
     pub fn add(&mut self, other: &Self) -> Result<(), String> {
         if self.swept != other.swept {
-            return Err(format!("another sweep: {:?} is not {:?}", other.swept, self.swept));
+            return Err(format!(
+                "the report belongs to a different sweep: found {:?}, expected {:?}",
+                other.swept, self.swept
+            ));
         }
         if other.parts.is_subset(&self.parts) {
             return Ok(());
         }
         if !other.parts.is_disjoint(&self.parts) {
-            return Err("some of its shards are in already, and some are not".to_owned());
+            return Err(
+                "the report overlaps the shards merged so far: some of its shards are already included and some are \
+                 not"
+                .to_owned(),
+            );
         }
         self.parts.extend(&other.parts);
         self.seeds += other.seeds;
@@ -153,38 +160,38 @@ impl Tally {
         Ok(())
     }
 
-    /// The shards that are missing.
+    /// Returns the shards that have not been merged yet.
     pub fn missing(&self) -> Vec<u64> {
         (0..self.swept.shards).filter(|part| !self.parts.contains(part)).collect()
     }
 
-    /// All shards are in: what is left is the tally of a sweep that was not split.
+    /// Converts a report with all its shards into the report of an unsharded sweep.
     pub fn whole(mut self) -> Self {
-        assert!(self.missing().is_empty(), "every shard is in");
+        assert!(self.missing().is_empty(), "all shards must be merged first");
         self.swept.shards = 1;
         self.parts = BTreeSet::from([0]);
         self
     }
 
-    /// Seeds that broke a promise.
+    /// Returns the seeds that violated a property.
     pub fn failures(&self) -> impl Iterator<Item = &SeedResult> {
         self.bad.iter().filter(|result| result.verdict == VerdictWord::Violation)
     }
 
-    /// The file's form: JSON with keys in a fixed order.
+    /// Serializes the report as JSON, with keys in a fixed order.
     pub fn write(&self) -> String {
-        serde_json::to_string_pretty(self).expect("plain data") + "\n"
+        serde_json::to_string_pretty(self).expect("a report is serializable") + "\n"
     }
 
-    /// Reads what [`Self::write`] wrote.
+    /// Parses a report written by [`Self::write`].
     ///
     /// # Errors
-    /// It is no tally, or of another version; in words.
+    /// Returns a message if `text` is not a sweep report, or has an unsupported format version.
     pub fn read(text: &str) -> Result<Self, String> {
-        let tally: Self = serde_json::from_str(text).map_err(|error| format!("not a sweep's report: {error}"))?;
+        let tally: Self = serde_json::from_str(text).map_err(|error| format!("not a sweep report: {error}"))?;
         match tally.swept.schema {
             SCHEMA => Ok(tally),
-            other => Err(format!("a report of form {other}; this program reads {SCHEMA}")),
+            other => Err(format!("the report has format version {other}; this program reads version {SCHEMA}")),
         }
     }
 
@@ -200,19 +207,21 @@ impl Tally {
         format!("quorate sim{} --seed {seed:#x}", self.swept.flags)
     }
 
-    /// JUnit's XML: the scenario is the suite, each property a case; failing seeds stand in the failure's text.
+    /// Renders the report as JUnit XML. The scenario is the test suite and each property is a test case; failing seeds
+    /// are listed in the failure text.
     pub fn junit(&self) -> String {
         let mut cases = String::new();
         let mut failed = 0;
         let mut case = |name: &str, title: String, lines: Vec<String>| {
             let name = escape(name);
             if lines.is_empty() {
-                return writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\"/>").expect("a string");
+                return writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\"/>")
+                    .expect("writing to a String cannot fail");
             }
             failed += 1;
             let text = escape(&lines.join("\n"));
             let title = escape(&title);
-            writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\">\n      <failure message=\"{title}\">{text}</failure>\n    </testcase>").expect("a string");
+            writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\">\n      <failure message=\"{title}\">{text}</failure>\n    </testcase>").expect("writing to a String cannot fail");
         };
         for &property in Property::ALL {
             let broken = self.broken_by(property);
@@ -220,13 +229,13 @@ impl Tally {
                 format!("{}  {}", self.again(result.seed), result.words.as_deref().unwrap_or_default())
             };
             let lines = broken.iter().take(NAMED_MAX).map(line).collect();
-            case(property.name(), format!("broken in {} of {} seeds", broken.len(), self.seeds), lines);
+            case(property.name(), format!("violated in {} of {} seeds", broken.len(), self.seeds), lines);
         }
         let unknown = self.bad.iter().filter(|result| result.verdict == VerdictWord::Unknown);
         let unknown: Vec<String> = unknown.map(|result| self.again(result.seed)).take(NAMED_MAX).collect();
         case("verdict", "seeds without a verdict".to_owned(), unknown);
         let diverged = self.diverged.iter().map(|seed| self.again(*seed)).take(NAMED_MAX).collect();
-        case("determinism", "seeds that came out otherwise the second time".to_owned(), diverged);
+        case("determinism", "seeds that gave a different result when run again".to_owned(), diverged);
         let tests = Property::ALL.len() + 2;
         let suite = escape(&self.swept.scenario);
         format!(
@@ -234,7 +243,7 @@ impl Tally {
         )
     }
 
-    /// A block of Markdown: what a pull request's reader wants to know.
+    /// Renders a Markdown summary for a pull request.
     pub fn markdown(&self) -> String {
         let Swept { commit, scenario, from, to, .. } = &self.swept;
         let failures = self.failures().count();
@@ -255,12 +264,12 @@ impl Tally {
             let first = results[0];
             let words = first.words.as_deref().unwrap_or_default();
             write!(text, "\n- **{kind}** in {} seeds: {words}\n  `{}`\n", results.len(), self.again(first.seed))
-                .expect("a string");
+                .expect("writing to a String cannot fail");
         }
         text
     }
 
-    /// The failing seeds by the kind of their failure.
+    /// Groups the failing seeds by failure signature.
     pub fn kinds(&self) -> BTreeMap<&str, Vec<&SeedResult>> {
         let mut kinds: BTreeMap<&str, Vec<&SeedResult>> = BTreeMap::new();
         for result in self.failures() {
@@ -287,13 +296,13 @@ mod tests {
     #[test]
     fn shards_in_any_order_are_the_sweep_that_was_not_split() {
         let whole = tally((0, 1), 1);
-        assert!(whole.failures().count() > 0, "a scenario that fails");
+        assert!(whole.failures().count() > 0, "the scenario is expected to fail");
         for order in [[0, 1, 2, 3, 4], [4, 2, 0, 3, 1]] {
             let mut merged = tally((order[0], 5), 2);
             for part in &order[1..] {
                 assert!(!merged.missing().is_empty());
                 merged.add(&Tally::read(&tally((*part, 5), 2).write()).unwrap()).unwrap();
-                merged.add(&tally((*part, 5), 1)).expect("what is in already changes nothing");
+                merged.add(&tally((*part, 5), 1)).expect("merging a shard twice changes nothing");
             }
             let merged = merged.whole();
             assert_eq!(merged.write(), whole.write());

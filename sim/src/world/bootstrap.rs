@@ -1,4 +1,4 @@
-//! From a plan's words to the core's: founding record and configuration.
+//! Converts a plan into the core's bootstrap configuration and node configuration.
 
 use crate::node_settings;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use quorate_core::types::time::Duration;
 use quorate_traces::{Cluster, Plan, Shape};
 use std::collections::BTreeMap;
 
-/// The founding record of a plan's cluster.
+/// Returns the bootstrap configuration of the plan's cluster.
 pub(crate) fn founding_of(plan: &Plan) -> Result<Founding, String> {
     let cluster = &plan.shape.cluster;
     let keyspaces = cluster.keyspaces.iter().map(|keyspace| Keyspace {
@@ -25,7 +25,7 @@ pub(crate) fn founding_of(plan: &Plan) -> Result<Founding, String> {
     let members = (0..cluster.nodes).map(|index| member(cluster, index)).collect();
     let id = ClusterId(plan.shape.seed | 1);
     Founding::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
-        .map_err(|error| format!("the plan's cluster cannot be: {error}"))
+        .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
 fn copies_by_region(copies: &[u8]) -> BTreeMap<String, u8> {
@@ -33,10 +33,10 @@ fn copies_by_region(copies: &[u8]) -> BTreeMap<String, u8> {
     named.filter(|&(_, copies)| copies > 0).collect()
 }
 
-/// Partitions that move at a time: fewer than there are, so that some wait.
+/// The number of partitions that move at once. Less than the partition count, so that some moves must wait.
 pub(super) const MOVES_MAX: u16 = 4;
 
-/// The configuration of a plan's nodes.
+/// Returns the node configuration for a plan's shape.
 pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
     let Shape { patience, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
@@ -62,20 +62,20 @@ pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
         moves_max: MOVES_MAX,
         probe_interval: micros(patience.probe),
         local_health_max: Config::default().local_health_max,
-        // Half of what the log takes: the rest is for the names of those who wrote.
+        // Half of the WAL's record limit. The rest is left for the causal context, which lists the writers.
         record_bytes_max: disk.batch_bytes_max / 4,
         counters_from: *counters_from,
         epochs_from: *epochs_from,
     };
-    config.checked().map_err(|error| format!("the plan's patience cannot be: {error}"))
+    config.checked().map_err(|error| format!("invalid timeouts or limits in the plan: {error}"))
 }
 
-/// In which region a node stands, counted from 0.
+/// Returns the region of the node with zero-based `index`.
 pub(crate) fn region(cluster: &Cluster, index: u32) -> u32 {
     index % cluster.regions.max(1)
 }
 
-/// A node as a member of the plan's cluster, counted from 0: in which failure domains it stands.
+/// Returns the member record, with its failure domains, of the node with zero-based `index`.
 pub(crate) fn member(cluster: &Cluster, index: u32) -> Member {
     Member {
         id: NodeId(index + 1),

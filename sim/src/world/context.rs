@@ -1,8 +1,8 @@
-//! What a part of the world may touch beyond itself: the agenda, what is known of keys, and those who watch.
+//! The state shared by all components of the simulator: the event queue, the key table and the oracles.
 //!
-//! Machines, clients, faults and phases own their state. What they want to happen they put on the agenda as (time,
-//! event), what they saw they tell the oracles, and what nodes say to clients lies here until the loop hands it over. So
-//! no part needs to know the others, and none needs to know the loop.
+//! Machines, clients, faults and phases each own their state. They schedule future events in the queue and report
+//! observations to the oracles. The nodes' outputs for clients are buffered here until the event loop routes them. No
+//! component therefore depends on another, or on the loop.
 
 use super::event::{Event, Heard};
 use super::queue::Queue;
@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Told beside the marks, and hoped never to be: a history for which the checker found no answer in time.
-const CHECKER_GAVE_UP: &str = "checker: the budget ended first";
+/// A coverage point that should never be reached: the checker ran out of budget on a history.
+const CHECKER_GAVE_UP: &str = "checker: search budget exhausted";
 
-/// What is due, who watches, and what was found.
+/// The event queue, the oracles and their findings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Context {
     #[serde(with = "crate::as_json")]
@@ -35,37 +35,37 @@ pub(crate) struct Context {
     pub(crate) violations: Vec<Violation>,
     pub(crate) audit: Audit,
     pub(crate) in_progress: InProgress,
-    /// What nodes said to clients and to the service during this event; empty between two.
+    /// The nodes' outputs for clients and the configuration service during the current event. Empty between events.
     #[serde(skip)]
     pub(crate) said: Vec<Said>,
-    /// What follows from the event under way, while somebody reads along.
+    /// The actions caused by the current event, while a debugger is recording them.
     #[serde(skip)]
     pub(crate) deeds: Option<Vec<Deed>>,
 }
 
-/// What a node, or its death, says to clients and to the configuration service.
+/// An output of a node, or a consequence of its crash, for the clients or the configuration service.
 #[derive(Clone, Debug)]
 pub(crate) enum Said {
-    /// The answer of a call, by its place in the table.
+    /// The reply to a call, which is identified by its index in the call table.
     Answer { call: u32, heard: Heard },
-    /// All connections of a node break.
+    /// All connections to the node were reset.
     Reset { node: u32 },
-    /// A member was asked by a node of this life to let it in.
+    /// A member received a join request from this node and incarnation.
     AsksIn { node: NodeId, incarnation: Incarnation },
-    /// A node acts under this epoch; by the changes up to it this is the cluster.
+    /// A node has applied the changes up to `epoch`, resulting in `cluster`.
     Configured { node: u32, epoch: Epoch, cluster: ClusterState },
-    /// A process of a node has begun.
+    /// A node's process has started.
     Started { node: u32 },
 }
 
-/// In which order events of one time come.
+/// The state that orders simultaneous events.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Order {
-    /// What the order of events at one time follows from.
+    /// The seed for breaking ties between simultaneous events.
     tie_seed: u64,
-    /// Priorities of nodes, where the scheduler has them.
+    /// The priority of each node, for the PCT scheduler.
     priorities: Vec<u32>,
-    /// How many of their changes have happened.
+    /// The number of priority change points passed so far.
     changes: usize,
 }
 
@@ -91,10 +91,10 @@ impl Context {
         }
     }
 
-    /// Something will happen at `at`; `node` is whom it concerns, for schedulers with priorities.
+    /// Schedules `event` at time `at`. `node` is the node involved, which priority schedulers need.
     pub(crate) fn at(&mut self, at: u64, node: usize, event: Event) {
         let at = at.max(self.now);
-        // A tie follows from what the event is, so one event more or less changes the order of no others.
+        // Derive the tie-break from the event itself, so that adding or removing an event does not reorder others.
         let identity = event.identity(&self.plan.faults);
         let tie = (Dice(self.order.tie_seed ^ identity ^ at.rotate_left(40)).word() >> 32) as u32;
         let (at, tie) = match &self.plan.shape.scheduler {
@@ -108,7 +108,7 @@ impl Context {
         self.queue.push(at, tie, event);
     }
 
-    /// At a change point the node that goes first falls behind all others.
+    /// At a PCT change point, demotes the node with the highest priority below all others.
     pub(crate) fn change_priorities(&mut self, events: u64) {
         let Scheduler::Pct { changes, .. } = &self.plan.shape.scheduler else { return };
         let order = &mut self.order;
@@ -122,12 +122,12 @@ impl Context {
         }
     }
 
-    /// From here on ties are drawn from another seed.
+    /// Breaks ties with another seed from now on.
     pub(crate) fn reseed(&mut self, seed: u64) {
         self.order.tie_seed = Stream::new(seed, Purpose::Ties, 0).word();
     }
 
-    /// Something was seen. A broken promise ends the run.
+    /// Reports an observation to the oracles. A violation ends the run.
     pub(crate) fn see(&mut self, seen: Seen<'_>) {
         let broken = self.oracles.see(&self.keys, seen);
         if !broken.is_empty() {
@@ -135,7 +135,7 @@ impl Context {
         }
     }
 
-    /// A node relies on a disk that has broken its word.
+    /// Records that `node` relies on a disk that has lost durable data without detection.
     pub(crate) fn deceived(&mut self, node: usize) {
         if !self.oracles.is_deceived() {
             self.mark(DECEIVED);
@@ -151,7 +151,7 @@ impl Context {
         }
     }
 
-    /// The judge that listens does not vouch for the last answer on a key: its whole history is judged.
+    /// Checks the full history of `key`, because the online checker could not verify its last response.
     pub(crate) fn judge(&mut self, history: &[OpRecord], key: u32) {
         match judge_linearizable(history, &self.keys, |judged| judged == key) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
@@ -160,17 +160,20 @@ impl Context {
         }
     }
 
-    /// The end of a run, where assertions are compiled in: the history as a whole is judged once more.
+    /// Checks the full history once more at the end of a run, in builds with assertions.
     pub(crate) fn judge_again(&self, history: &[OpRecord]) {
         let whole = judge_linearizable(history, &self.keys, |key| self.oracles.is_judged(&self.keys, key));
-        assert!(matches!(whole, Ok(None) | Err(())), "nothing was found while it happened, but then {whole:?}");
+        assert!(
+            matches!(whole, Ok(None) | Err(())),
+            "the online checks found nothing, but the final check returned {whole:?}"
+        );
     }
 
     pub(crate) fn is_broken(&self) -> bool {
         !self.violations.is_empty()
     }
 
-    /// Tells whoever reads along; costs nothing where nobody does.
+    /// Records an action for the debugger. `action` is not evaluated unless a debugger is recording.
     pub(crate) fn tell(&mut self, deed: impl FnOnce(&Keys) -> Deed) {
         if let Some(deeds) = &mut self.deeds {
             deeds.push(deed(&self.keys));
@@ -185,7 +188,7 @@ impl Context {
         self.audit.mark(mark.into());
     }
 
-    /// A node has taken a rare branch.
+    /// Records that a node in `role` has reached a coverage point.
     pub(crate) fn mark_by(&mut self, role: Role, mark: impl Into<Cow<'static, str>>) {
         self.audit.mark_under(mark.into(), role, self.in_progress.at(self.now));
     }

@@ -1,4 +1,4 @@
-//! What leaves a node, and what arrives at one.
+//! Message delivery: sends a node's messages into the simulated network, and delivers those that arrive.
 
 use super::context::Context;
 use super::event::Event;
@@ -60,8 +60,8 @@ impl Hosts {
             let because = fate.because.map_or("", FaultKind::name);
             let fares = match (fate.first, fate.second, fate.flipped) {
                 (None, None, _) => format!("  lost: {because}"),
-                (_, Some(_), _) => format!("  twice: {because}"),
-                (_, _, Some(_)) => format!("  damaged: {because}"),
+                (_, Some(_), _) => format!("  duplicated: {because}"),
+                (_, _, Some(_)) => format!("  corrupted: {because}"),
                 (Some(_), None, None) => String::new(),
             };
             let words = format!("sends {}  {}{fares}", name.public(), brief(&message.body));
@@ -72,7 +72,7 @@ impl Hosts {
         self.launch(cx, name, fate, bytes, message.body.kind().is_background());
     }
 
-    /// A message is on its way, as its fate says: once, twice, damaged, or not at all.
+    /// Schedules a message's delivery according to its fate: once, twice, corrupted or not at all.
     pub(super) fn launch(&mut self, cx: &mut Context, name: Name, fate: Fate, bytes: Bytes, background: bool) {
         let to = name.to as usize;
         if cx.now < cx.plan.shape.phases.heal_at {
@@ -94,7 +94,7 @@ impl Hosts {
         }
     }
 
-    /// A frame arrives.
+    /// Delivers a frame that has arrived.
     pub(crate) fn deliver(&mut self, cx: &mut Context, name: Name, bytes: Bytes, flipped: bool, repeated: bool) {
         self.deliveries += 1;
         let lost = |cx: &mut Context, kind: FaultKind| {
@@ -104,7 +104,7 @@ impl Hosts {
                 is_lost: true,
                 request: None,
                 op: None,
-                words: format!("lost at the end: {}", kind.name()),
+                words: format!("lost on arrival: {}", kind.name()),
             });
             cx.mattered(kind);
         };
@@ -122,12 +122,12 @@ impl Hosts {
             Ok(message) => message,
             Err(_) if flipped => return cx.mattered(FaultKind::Corrupt),
             Err(error) => {
-                let why = format!("{} arrived as it was sent and was refused: {error}", name.public());
+                let why = format!("{} arrived intact but was rejected: {error}", name.public());
                 return cx.see(Seen::WrongFrame { why });
             }
         };
         if flipped {
-            let why = format!("{} was damaged on the way and was not refused", name.public());
+            let why = format!("{} was corrupted in transit but was not rejected", name.public());
             return cx.see(Seen::WrongFrame { why });
         }
         match message.body {

@@ -1,4 +1,4 @@
-//! What is going to happen: events, and what names each of them.
+//! Simulator events, and the identities that determine their order and their digest.
 
 use super::network::Name;
 use crate::digest::value_hash;
@@ -8,65 +8,65 @@ use quorate_core::types::id::LogPosition;
 use quorate_traces::FaultRecord;
 use serde::{Deserialize, Serialize};
 
-/// Something that is going to happen.
+/// An event in the simulator's queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Event {
     /// A frame arrives.
     Deliver { name: Name, bytes: Bytes, flipped: bool, repeated: bool, background: bool },
-    /// A node wanted to be woken.
+    /// A node's timer fires.
     Wake { node: u32, generation: u32 },
-    /// A batch has been written and is synced.
+    /// A WAL batch has been written, and its sync completes.
     Sync { node: u32, generation: u32 },
-    /// The log has been idle for a while.
+    /// A node's WAL has been idle for a while.
     Idle { node: u32, generation: u32 },
-    /// A segment has been made.
+    /// A new WAL segment is ready.
     Prepared { node: u32, generation: u32 },
-    /// A flush of the tree has ended.
+    /// A flush of the tree completes.
     Flushed { node: u32, generation: u32, position: LogPosition },
     /// A machine that is down starts a process.
     Restart { node: u32, generation: u32 },
-    /// A node that stood still goes on.
+    /// A paused node resumes.
     Resume { node: u32 },
     /// A fault begins.
     Begin { fault: u32 },
     /// A fault ends.
     Finish { fault: u32 },
-    /// A flapping cut changes.
+    /// A flapping partition disconnects or reconnects.
     Flap { fault: u32, cut: bool },
-    /// A copy of a disk is taken, to be put back later.
+    /// A disk is backed up, to be restored later.
     BackUp { fault: u32 },
     /// A client's operation is due.
     Op { op: OpName },
-    /// A client's call arrives.
+    /// A client's call arrives at its node.
     Ask { call: Call },
-    /// What a client hears of a call.
+    /// The result of a call, as its client receives it.
     Answer { call: Call, heard: Heard },
-    /// A client has waited long enough.
+    /// A client times out.
     GaveUp { call: Call },
-    /// A node learns that a client has gone.
+    /// A node learns that a client has disconnected.
     Gone { call: Call },
-    /// A client asks again.
+    /// A client retries an operation.
     Again { op: OpName },
-    /// The configuration service looks whether it can go on.
+    /// The configuration service checks whether it can proceed.
     Serve,
-    /// The configuration service tells a node of a change.
+    /// The configuration service notifies a node of a change.
     Tell { node: u32 },
-    /// Transports look whom they hear, for the how-manieth time.
+    /// The transports check which peers are reachable. `count` numbers these checks.
     LookAround { count: u32 },
-    /// Everything is healed.
+    /// All faults are healed.
     Heal,
-    /// Is everything done?
+    /// The simulator checks whether the run is complete.
     Probe,
 }
 
-/// An operation: its place in the table, and the number by which a plan knows it.
+/// Identifies an operation by its index in the table and its number in the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OpName {
     pub(crate) index: u32,
     pub(crate) number: u32,
 }
 
-/// A call: its place in the table, the node that it goes to, and what names it: the how-manieth of which operation.
+/// Identifies a call: its index in the table, its target node, its operation and its attempt number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Call {
     pub(crate) index: u32,
@@ -75,14 +75,14 @@ pub(crate) struct Call {
     pub(crate) attempt: u32,
 }
 
-/// What a client hears of a call.
+/// The result of a call, as its client receives it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Heard {
-    /// An answer.
+    /// The node's response.
     Response(Box<ClientResponse>),
     /// The connection broke while the call was open.
     Reset,
-    /// There was nobody to ask: the call never began.
+    /// No connection could be made, so the call never started.
     NoConnection,
 }
 
@@ -109,7 +109,7 @@ impl Heard {
 }
 
 impl Event {
-    /// A number for what an event is and whom it concerns; it does not depend on what else is going to happen.
+    /// Returns a number that identifies the event's kind and subject. It does not depend on any other event.
     pub(crate) fn identity(&self, faults: &[FaultRecord]) -> u64 {
         let of = |kind: u64, who: u64, what: u64| kind << 56 ^ who << 32 ^ what;
         let call = |call: &Call| u64::from(call.op) << 8 ^ u64::from(call.attempt);
@@ -144,7 +144,7 @@ impl Event {
         }
     }
 
-    /// What an event brings along, for the digest.
+    /// Hashes the event's payload, for the digest.
     pub(crate) fn content(&self) -> u64 {
         match self {
             Self::Deliver { bytes, flipped, .. } => xxhash_rust::xxh3::xxh3_64(bytes) ^ u64::from(*flipped),
@@ -173,8 +173,8 @@ impl Event {
         }
     }
 
-    /// The node whose process takes this in: one that stands still learns of it later, and of what was meant for an
-    /// earlier process (by its generation) nobody does.
+    /// Returns the node whose process handles the event, and the process generation if the event is tied to one. A
+    /// paused process handles the event later, and an event for an earlier generation is dropped.
     pub(crate) fn taker(&self) -> Option<(usize, Option<u32>)> {
         match self {
             Self::Deliver { name, .. } => Some((name.to as usize, None)),
@@ -203,7 +203,7 @@ impl Event {
     }
 }
 
-/// A fault is known by its kind and whom it names, not by its place in the list.
+/// Identifies a fault by its kind and first node, not by its position in the plan.
 fn fault_identity(record: &FaultRecord) -> u64 {
     let node = record.fault.nodes().first().map_or(0, |node| u64::from(node.0));
     (record.fault.kind() as u64) << 12 ^ node

@@ -1,4 +1,4 @@
-//! Faults happen: what each record of the schedule does to the world, and how it is undone.
+//! Fault injection: applies each planned fault to the world, and undoes it when it ends.
 
 use super::context::Context;
 use super::event::Event;
@@ -16,29 +16,29 @@ use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Rot waits for a moment at which the log can tell it from a torn tail, and looks again after so long.
+/// The retry delay for bit rot, which is injected only when the WAL can distinguish it from a torn tail.
 const ROT_AGAIN: u64 = 5_000;
-/// A mark is a header alone, which ends with the number of its records.
+/// The size of a commit marker: a batch header alone, which ends with the record count.
 const MARK_BYTES: usize = 48;
 
-/// The faults of a plan, and whether they may still happen.
+/// The state of the plan's faults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Faults {
-    /// Everything was healed: what would begin, end or flap later does nothing.
+    /// Whether the run has healed. After that, fault events do nothing.
     are_over: bool,
-    /// Leaders that were cut off, by the numbers of the faults.
+    /// The leader that each `LeaderCut` fault has partitioned, by fault number.
     leaders: BTreeMap<usize, u32>,
 }
 
 impl Faults {
-    /// From here on nothing goes wrong any more, and what has is mended.
+    /// Ends all active faults and disables later ones.
     pub(crate) fn heal(&mut self, cx: &mut Context, hosts: &mut Hosts) {
         self.are_over = true;
         cx.in_progress = InProgress::default();
         hosts.heal(cx);
     }
 
-    /// Puts one fault of the plan on the agenda.
+    /// Schedules one fault of the plan.
     pub(crate) fn schedule(&self, cx: &mut Context, fault: usize) {
         let record = &cx.plan.faults[fault];
         let at = record.at;
@@ -61,7 +61,8 @@ impl Faults {
         let kind = fault.kind();
         let now = cx.now;
         if let Some(until) = fault.until() {
-            // Not before: what happens in one moment happens in any order, and what ended before it began would never end.
+            // Schedule the end only now. Simultaneous events run in any order, and a fault that ended before it began
+            // would never end.
             cx.at(until.max(now), 0, Event::Finish { fault: number as u32 });
         }
         match fault {
@@ -228,7 +229,7 @@ impl Faults {
             }
             Fault::Lying { n, .. } => hosts.all[index(*n)].disk.set_lying(false),
             Fault::ClockFreeze { n, .. } => hosts.all[index(*n)].clock.set_frozen(now, false),
-            // A flapping cut opens by itself, a pause ends with its own event; the rest is over in an instant.
+            // A flap and a pause end through their own events, and the other faults are instantaneous.
             Fault::Flap { .. }
             | Fault::Pause { .. }
             | Fault::Crash { .. }
@@ -250,10 +251,10 @@ impl Faults {
         }
     }
 
-    /// A flapping cut closes or opens, and will do the other after its period.
+    /// Disconnects or reconnects a flapping partition, and schedules the opposite change one period later.
     pub(crate) fn flap(&self, cx: &mut Context, hosts: &mut Hosts, number: usize, closed: bool) {
         let record = &cx.plan.faults[number];
-        let Fault::Flap { period, until, .. } = record.fault else { unreachable!("only a flap flaps") };
+        let Fault::Flap { period, until, .. } = record.fault else { unreachable!("the fault is not a flap") };
         if self.are_over {
             return;
         }
@@ -264,7 +265,7 @@ impl Faults {
         }
     }
 
-    /// A copy of a disk is taken, to be put back later.
+    /// Backs up a disk, to be restored later.
     pub(crate) fn back_up(&self, cx: &Context, hosts: &mut Hosts, number: usize) {
         if let Fault::Restore { n, .. } = cx.plan.faults[number].fault {
             hosts.all[index(n)].back_up(number as u32);
@@ -287,18 +288,18 @@ fn arm(hosts: &mut Hosts, node: usize, fault: super::machine::disk::Fault, down:
     hosts.all[node].down_after_stop = down;
 }
 
-/// From now on this disk may have lost what it had.
+/// Records that the disk of `node` may have lost data from now on.
 fn harm(cx: &mut Context, hosts: &mut Hosts, node: usize) {
     cx.see(Seen::Harmed { node });
     hosts.all[node].harmed = true;
 }
 
-/// A machine gets an empty disk, and starts on it.
+/// Replaces a machine's disk with an empty one, and restarts it.
 pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) {
     harm(cx, hosts, node);
     hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
     let host = &mut hosts.all[node];
-    // Nobody tries to start it any more.
+    // No restart is pending for a machine that was given up, so schedule one.
     if host.is_given_up() {
         cx.at(cx.now + down, node, Event::Restart { node: node as u32, generation: host.generation });
     }
@@ -307,7 +308,7 @@ pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) 
     cx.see(Seen::Replaced { node, is_empty: true });
 }
 
-/// One file of a log loses its end while its node is down.
+/// Crashes a node and truncates one of its WAL files while it is down.
 fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u32, down: u64) {
     harm(cx, hosts, node);
     hosts.crash(cx, node, DiskFate::LoseUnsynced, down);
@@ -321,7 +322,7 @@ fn truncate(cx: &mut Context, hosts: &mut Hosts, node: usize, file: u64, left: u
     }
 }
 
-/// One bit of a written sector turns. False if it had to wait.
+/// Flips one bit of a written sector. Returns `false` if it could not do so yet.
 fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: u64, bit: u32) -> bool {
     let host = &hosts.all[node];
     let proven = match &host.process {
@@ -333,7 +334,7 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
         return false;
     }
     let (back, written) = (sector.checked_sub(Fault::FROM_THE_NEWEST), host.disk.written());
-    // What stands behind the end of the log is left from the earlier life of a segment.
+    // Sectors beyond the end of the WAL are left over from an earlier use of a recycled segment.
     let places: Vec<_> = written.filter(|place| back.is_none() || Some(*place) <= host.disk.written_last()).collect();
     let count @ 1.. = places.len() as u64 else { return false };
     let (segment, at) = places[back.map_or(sector % count, |back| count - 1 - back % count) as usize];
@@ -342,7 +343,7 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     let (host, bit) = (&mut hosts.all[node], u64::from(bit) % bits);
     let is_of_mark = bit < MARK_BYTES as u64 * 8 && is_mark(host.disk.sector(segment, at));
     if host.disk.flip(segment, at * bits + bit) {
-        // A log that is refused its next segment goes without a mark, for as long as there is no room.
+        // A WAL that cannot allocate its next segment has no commit marker for as long as the disk is full.
         let has_no_mark = host.disk.is_full() && host.running().is_some_and(|running| !running.is_marked);
         host.may_hide_rot |= is_of_mark || has_no_mark;
         cx.mattered(FaultKind::Rot);
@@ -350,12 +351,13 @@ fn rot(cx: &mut Context, hosts: &mut Hosts, number: usize, node: usize, sector: 
     true
 }
 
-/// Whether a batch without records begins here. Read off the bytes, since the log's own reader is among what is judged.
+/// Returns whether a commit marker (an empty batch) starts at this sector. Parses the bytes directly, because the WAL's
+/// own reader is under test.
 fn is_mark(sector: &[u8]) -> bool {
     sector.starts_with(b"QWL") && sector[MARK_BYTES - 4..MARK_BYTES] == [0; 4]
 }
 
-/// What a node's table holds of a stretch of keys cannot be read any more.
+/// Makes a range of keys in a node's tree unreadable.
 fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more: usize) {
     let mut keys: Vec<(Row, usize)> = (0..cx.keys.len()).map(|key| (cx.keys[key].row(), key)).collect();
     keys.sort_unstable();
@@ -367,7 +369,7 @@ fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more
     let first = stretch[0].0.clone();
     let last = match from + more < keys.len() {
         true => stretch[stretch.len() - 1].0.clone(),
-        // Notes for others and the updates of chains stand behind the data.
+        // Hints and chain updates are stored after the data rows.
         false => {
             RowRange { kind: RowKind::Chain, group: GroupId(u8::MAX), partition: PartitionId(0) }.row(Bytes::new())
         }

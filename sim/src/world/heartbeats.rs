@@ -1,9 +1,9 @@
-//! What a transport tells of its peers beside their messages: who has fallen silent, who is back, and what their walls
-//! show.
+//! Simulated transport heartbeats: tell a node which peers are unreachable, which have returned, and what their wall
+//! clocks read.
 //!
-//! Real hosts learn it from heartbeats. Here nothing is sent for it: a host looks at the other machine and at the links
-//! between them. It does so when it hears a process for the first time, as two that connect greet each other, and then
-//! now and again, but only in runs in which anything can go wrong: a quiet run costs nothing.
+//! A real host learns this from heartbeats. The simulator sends none, and inspects the other machine and the links to
+//! it directly. It does so when a process is first heard from, like a connection handshake, and then periodically.
+//! Periodic checks run only if the plan has faults or inexact clocks, so they cost nothing in other runs.
 
 use super::context::Context;
 use super::event::Event;
@@ -15,39 +15,40 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;
 use quorate_traces::Plan;
 
-/// Between two looks: as often as real heartbeats, in the measure of runs that last some seconds.
+/// The interval between reachability checks. It corresponds to the real heartbeat interval, scaled to runs of a few
+/// seconds.
 const EVERY: u64 = 200_000;
-/// What a wall shows is told again after a second, as real heartbeats come, or at the next look once it has moved against
-/// the node's own by this much: between the two a reading says nothing new.
+/// A peer's wall clock is reported again after one second, as with real heartbeats, or at the next check once its
+/// offset from the local clock has changed by `OFFSET_CHANGE_MIN`. A reading in between would add no information.
 const TOLD_EVERY: u64 = 1_000_000;
 const MOVED: u64 = 1_000;
-/// So many looks in a row without a way between two processes, and each takes the other for silent.
+/// The number of consecutive failed checks after which two processes consider each other unreachable.
 const SILENT_AFTER: u8 = 2;
 
-/// Whether heartbeats can show anything in a run.
+/// Returns whether heartbeats could reveal anything in this plan.
 pub(crate) fn is_troubled(plan: &Plan) -> bool {
     !plan.faults.is_empty() || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 
 impl Hosts {
-    /// A process hears another machine, perhaps for the first time.
+    /// Handles a message from `peer`. On first contact with its process, reports its wall clock.
     pub(super) fn meet(&mut self, cx: &mut Context, node: usize, peer: usize) {
         let process = Some(self.all[peer].generation);
         let is_new = self.acquaintance(node, peer).is_some_and(|known| known.process != process);
         if is_new && self.hear_each_other(node, peer) {
-            let known = self.acquaintance(node, peer).expect("seen above");
+            let known = self.acquaintance(node, peer).expect("the entry was looked up above");
             (known.process, known.told) = (process, None);
             self.tell_wall(cx, node, peer, 0);
         }
     }
 
-    /// Every process looks at all other machines; `count` says how often they have done so.
+    /// Makes every process check all other machines. `count` is the number of checks so far.
     pub(crate) fn look_around(&mut self, cx: &mut Context, count: u32) {
         cx.see(Seen::Time { at: cx.now });
         let nodes = self.len();
         for (node, peer) in (0..nodes).flat_map(|node| (0..nodes).map(move |peer| (node, peer))) {
             let hears = self.hear_each_other(node, peer);
-            // A process that stands still looks at nobody.
+            // A paused process makes no checks.
             let can_look = node != peer && self.all[node].paused_until.is_none();
             let Some(known) = self.acquaintance(node, peer).filter(|_| can_look) else { continue };
             let before = known.quiet;
@@ -59,14 +60,14 @@ impl Hosts {
                 }
                 self.tell_wall(cx, node, peer, count);
             } else if before.saturating_add(1) == SILENT_AFTER {
-                cx.mark("transport: a peer has fallen silent");
+                cx.mark("transport: a peer became unreachable");
                 self.feed(cx, node, Input::PeerLost { peer: id });
             }
         }
         cx.at(cx.now + EVERY, 0, Event::LookAround { count: count + 1 });
     }
 
-    /// The peer's wall as it was within some span: a short one or a longer one, in turn.
+    /// Reports the peer's wall clock to `node`, with an uncertainty that cycles from short to long.
     fn tell_wall(&mut self, cx: &mut Context, node: usize, peer: usize, count: u32) {
         let within = Duration::from_micros(cx.plan.shape.patience.resend * u64::from(count % 4) / 4);
         let read = self.all[peer].clock.read(cx.now);
@@ -80,7 +81,7 @@ impl Hosts {
         }
     }
 
-    /// Whether both processes run and nothing lies between them.
+    /// Returns whether both processes are running and the link between them is not blocked.
     fn hear_each_other(&self, a: usize, b: usize) -> bool {
         let runs = |node: usize| self.all[node].running().is_some() && self.all[node].paused_until.is_none();
         runs(a) && runs(b) && !self.network.is_cut(a as u32, b as u32)

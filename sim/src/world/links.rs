@@ -1,4 +1,4 @@
-//! What faults do to the network: which links each of them concerns, and what is switched on there.
+//! Network faults: determines the links that each fault affects, and switches its impairment on and off.
 
 use super::machine::hosts::Hosts;
 use super::network::KINDS;
@@ -8,7 +8,7 @@ use quorate_core::types::id::{Key, NodeId};
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, Plan};
 
-/// The links that a cut concerns close, or open.
+/// Blocks or unblocks the links of a network partition.
 pub(super) fn cut(hosts: &mut Hosts, plan: &Plan, fault: &Fault, closed: bool) {
     for (from, to) in links_of(hosts, plan, fault) {
         let link = hosts.network.link(from, to);
@@ -19,7 +19,7 @@ pub(super) fn cut(hosts: &mut Hosts, plan: &Plan, fault: &Fault, closed: bool) {
     }
 }
 
-/// One node is cut off from all others, or can be reached again.
+/// Isolates one node from all others, or reconnects it.
 pub(super) fn cut_off(hosts: &mut Hosts, node: u32, one_way: bool, closed: bool) {
     for (from, to) in links_where(hosts, |from, to| from == node || to == node && !one_way) {
         let link = hosts.network.link(from, to);
@@ -30,7 +30,7 @@ pub(super) fn cut_off(hosts: &mut Hosts, node: u32, one_way: bool, closed: bool)
     }
 }
 
-/// A rate, a limit or a slowness is switched on, or off.
+/// Switches a fault rate, a limit or a delay on or off.
 pub(super) fn impair(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
     let links = links_of(hosts, plan, fault);
     let slow: Vec<u32> = links.into_iter().map(|(from, to)| hosts.network.link(from, to)).collect();
@@ -59,11 +59,11 @@ pub(super) fn impair(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
         Fault::Throttle { bytes, .. } => one_more_or_less(&mut impairments.throttles, *bytes, on),
         Fault::LargeLost { bytes, .. } => one_more_or_less(&mut impairments.longest, *bytes, on),
         Fault::SlowLink { by, .. } => slow.into_iter().for_each(|link| impairments.slow_down(link, *by, on)),
-        _ => unreachable!("it impairs no link"),
+        _ => unreachable!("the fault is not a link impairment"),
     }
 }
 
-/// The directed links that a cut concerns.
+/// Returns the directed links that a fault affects.
 fn links_of(hosts: &Hosts, plan: &Plan, fault: &Fault) -> Vec<(u32, u32)> {
     let across = |from: &[NodeId], to: &[NodeId]| -> Vec<(u32, u32)> {
         let pairs = from.iter().flat_map(|from| to.iter().map(move |to| (from.0 - 1, to.0 - 1)));
@@ -103,7 +103,7 @@ fn links_where(hosts: &Hosts, is: impl Fn(u32, u32) -> bool) -> Vec<(u32, u32)> 
     all.filter(|&(a, b)| a != b && is(a, b)).collect()
 }
 
-/// The homes of a key, which need not be one that clients ask for.
+/// Returns the initial replicas of a key, which need not be used by any client.
 fn homes_of(founding: &Founding, key: &Blob) -> Vec<u32> {
     let Ok(key) = Key::new(key.0.clone()) else { return Vec::new() };
     let cluster = ClusterState::founded(founding.clone());

@@ -1,32 +1,32 @@
-//! The loop: take the soonest event, hand it to whom it concerns, carry out what follows.
+//! The simulator's event loop: takes the earliest event, dispatches it, and carries out its effects.
 //!
 //! ```text
 //! while let Some(event) = queue.pop() {
 //!     node.handle(clock.of(node, now), event.input, &mut effects);
-//!     for effect in effects.drain() { perform(effect) }       // network, disk, clients: each draws from its own stream
+//!     for effect in effects.drain() { perform(effect) }       // network, disk, clients: each has its own random stream
 //!     wake_at(node.next_deadline());
 //! }
 //! ```
 //!
-//! State: machines with their network, clients, faults, the phase, what all of them share ([`Context`]: the agenda and
-//! those who watch), and the fold over everything that happened. All of it is a value: cloned or written out between two
-//! events it goes on exactly as it would have. No part knows the loop, and of each other they know as little as the rows
-//! below: each one may use those above it.
+//! The state consists of the machines and their network, the clients, the faults, the phase, the shared [`Context`]
+//! (the event queue and the oracles), and the digest. All of it is plain data: if it is cloned or serialized between
+//! two events, the copy continues exactly as the original would. No component depends on the loop, and each row of the
+//! table may use only the rows above it.
 //!
-//! | file | lives there |
+//! | file | contents |
 //! |---|---|
-//! | event.rs, queue.rs | what can happen, and what is due next |
-//! | network/ | what becomes of each message |
-//! | clock.rs, disk/, tree.rs, host.rs | a machine: clocks, disk, the tree below its log, the process |
-//! | context.rs | what a part may touch beyond itself |
-//! | hosts.rs, turn.rs, post.rs, pulse.rs, storage.rs | all machines: one input of one node, messages, who is silent, the way to the disk |
-//! | faults.rs, links.rs | what each record of the schedule does, to machines and to links |
-//! | clients/ | who asks what, and what they make of the answers |
-//! | mending.rs | what an operator does for a member whose disk was harmed |
-//! | service.rs | the configuration service: who is let in, which homes are replaced, who is told when |
-//! | leftovers.rs | what has to go by itself in a cluster at rest |
-//! | phases.rs | everything may go wrong; then everything is healed and must come to rest |
-//! | mod.rs | the loop |
+//! | event.rs, queue.rs | the event types and the event queue |
+//! | network/ | the latency, loss and duplication of each message |
+//! | machine/ | the machines: clocks, disks, the tree below each WAL, and the processes |
+//! | context.rs | the state that all components share |
+//! | step.rs, delivery.rs, heartbeats.rs | handling one input on one node, message delivery, and peer reachability |
+//! | faults.rs, links.rs | the effect of each planned fault on machines and links |
+//! | clients/ | the clients: their requests and their handling of responses |
+//! | operator.rs | the simulated operator, who repairs members with damaged disks |
+//! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
+//! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
+//! | phases.rs | the phases of a run: faults, then healing, then quiescence |
+//! | mod.rs | the event loop |
 
 mod bootstrap;
 mod clients;
@@ -62,20 +62,21 @@ use serde::{Deserialize, Serialize};
 use service::Service;
 use std::sync::Arc;
 
-/// How many events between two checkpoints of the digest, each with one node's state in it.
+/// Returns the number of events between two digest checkpoints. Each checkpoint includes one node's state.
 fn checkpoint_events(events: u64) -> u64 {
     if events < LONG_EVENTS { 1_024 } else { 4_096 }
 }
 
-/// After how many events one node looks at all that it holds, each in turn.
+/// Returns the number of events between two full scans of a node's state. The nodes are scanned in turn.
 fn scan_events(events: u64) -> u64 {
     if events < LONG_EVENTS { 64 } else { 1_024 }
 }
 
-/// From here on a run is long: its nodes hold more, so a look at all of it costs more, and there are many looks even so.
+/// The event count from which a run counts as long and is scanned less often. Its nodes hold more data, so each scan
+/// costs more, and there are still many scans.
 const LONG_EVENTS: u64 = 32_768;
 
-/// A whole cluster in one thread.
+/// A whole simulated cluster, run in one thread.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct World {
     pub(crate) cx: Context,
@@ -87,16 +88,16 @@ pub(crate) struct World {
     pub(crate) digest: Digest,
     pub(crate) events: u64,
     pub(crate) checkpoints: Vec<Checkpoint>,
-    /// No digest is kept: only to measure what it costs.
+    /// Whether the digest is disabled. Used only to measure what it costs.
     #[serde(skip)]
     pub(crate) unfolded: bool,
-    /// Where a node is written down for a checkpoint; empty between two.
+    /// A reusable buffer for serializing a node at a checkpoint. Empty between checkpoints.
     #[serde(skip)]
     written: Vec<u8>,
 }
 
 impl World {
-    /// The cluster of a plan, with everything that the plan schedules in the queue.
+    /// Builds the cluster of `plan` and queues everything that the plan schedules.
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
         let founding = founding_of(plan)?;
         let config = config_of(&plan.shape)?;
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    /// Runs until something is broken, everything is done, or so many events have passed.
+    /// Runs until a property is violated, the run finishes, or `events_max` events have been processed.
     pub(crate) fn run(&mut self, events_max: u64) {
         while !self.is_over() && self.events < events_max {
             if !self.step() {
@@ -141,15 +142,15 @@ impl World {
         }
     }
 
-    /// Everything is done, or a promise is broken.
+    /// Returns whether the run has finished or violated a property.
     pub(crate) fn is_over(&self) -> bool {
         self.cx.is_broken() || self.phase.is_over()
     }
 
-    /// The next event. False if there is none.
+    /// Processes the next event. Returns `false` if there is none.
     pub(crate) fn step(&mut self) -> bool {
         let Some((at, event)) = self.cx.queue.pop() else { return false };
-        assert!(at >= self.cx.now, "virtual time never runs backwards");
+        assert!(at >= self.cx.now, "simulated time must not run backwards");
         self.cx.now = at;
         self.events += 1;
         if !self.unfolded {
@@ -178,12 +179,13 @@ impl World {
         true
     }
 
-    /// Folds one node's whole state in, each in turn.
+    /// Mixes one node's whole state into the digest. The nodes take turns.
     fn checkpoint(&mut self) {
         let step = self.events;
         let node = (step / checkpoint_events(step)) as usize % self.hosts.len();
         if let Some(running) = self.hosts.all[node].running() {
-            let mut state = postcard::to_extend(&running.node, std::mem::take(&mut self.written)).expect("plain data");
+            let mut state =
+                postcard::to_extend(&running.node, std::mem::take(&mut self.written)).expect("a node is serializable");
             self.digest.fold(node as u64, xxhash_rust::xxh3::xxh3_64(&state));
             state.clear();
             self.written = state;
@@ -191,7 +193,7 @@ impl World {
         self.checkpoints.push(Checkpoint { step, digest: self.digest.value() });
     }
 
-    /// Whom an event concerns, that one takes it.
+    /// Dispatches an event to the component that handles it.
     fn happen(&mut self, event: Event) {
         let Self { cx, clients, hosts, faults, service, phase, .. } = self;
         match event {
@@ -236,7 +238,7 @@ impl World {
         }
     }
 
-    /// What nodes said to clients and to the service goes on its way to them.
+    /// Passes the nodes' pending outputs to the clients and to the configuration service.
     fn hand_over(&mut self) {
         if self.cx.said.is_empty() {
             return;
@@ -253,12 +255,12 @@ impl World {
         self.cx.said = said;
     }
 
-    /// The end of a run: what only the whole can show.
+    /// Runs the checks that need the whole run.
     pub(crate) fn conclude(&mut self) {
         self.phase.conclude(&mut self.cx, &self.clients, &self.hosts, &self.service);
     }
 
-    /// A run was loaded: its judge hears again what it heard.
+    /// Rebuilds the online linearizability checker after a snapshot is loaded.
     pub(crate) fn tell_judge_again(&mut self) {
         let Self { cx, clients, .. } = self;
         let mut oracles = cx.oracles.clone();
@@ -278,17 +280,21 @@ mod tests {
     use quorate_core::types::time::WallTime;
     use quorate_core::types::version::Hlc;
 
-    /// A quiet run in which the first node tells the second something every 5 ms, for ever, and each time it takes 30 ms.
+    /// Runs a fault-free plan in which the first node sends the second a message every 5 ms, forever, with a latency of
+    /// 30 ms.
     fn run_with_chatter(background: bool) -> World {
-        let mut world = World::new(&draw(3, &DrawOptions::of(Scenario::Quiet))).expect("the plan fits");
+        let mut world = World::new(&draw(3, &DrawOptions::of(Scenario::Quiet))).expect("the plan is valid");
         let (mut next, mut count) = (world.cx.plan.shape.phases.heal_at, 0);
         while !world.is_over() && world.step() {
             if world.cx.now < next {
                 continue;
             }
             (next, count) = (world.cx.now + 5_000, count + 1);
-            let sender = world.hosts.all[0].running().and_then(|running| running.node.sender()).expect("it counts");
-            // Late words of an earlier boot: they are taken in, and change nothing.
+            let sender = world.hosts.all[0]
+                .running()
+                .and_then(|running| running.node.sender())
+                .expect("the node is a running member");
+            // A late message from an earlier boot, which is accepted and changes nothing.
             let body = Body::Identity(IdentityMessage::Stranger { boot: Boot(0) });
             let name = Name { from: 0, to: 1, kind: kind_of(&body), count: 1_000_000 + count };
             let clock = Hlc::of_wall(WallTime::from_micros(0));
@@ -305,9 +311,9 @@ mod tests {
     fn what_goes_on_for_ever_does_not_keep_a_run_from_settling() {
         let world = run_with_chatter(true);
         assert_eq!((world.phase, world.cx.violations), (Phase::Over { complete: true }, vec![]));
-        assert!(world.hosts.flying.background > 0, "it goes on to the end");
+        assert!(world.hosts.flying.background > 0, "background traffic continues to the end");
         let world = run_with_chatter(false);
         let broken: Vec<_> = world.cx.violations.iter().map(|violation| violation.property).collect();
-        assert_eq!(broken, [crate::Property::Liveness], "messages that somebody waits for do");
+        assert_eq!(broken, [crate::Property::Liveness], "endless foreground traffic prevents the run from settling");
     }
 }

@@ -1,7 +1,8 @@
-//! What an operator does for a member whose disk was harmed, so that a run ends with all its copies.
+//! The simulated operator: repairs members whose disks were damaged, so that a run ends with all its replicas.
 //!
-//! One that stays out, since its disk is old, has a hole in its log or cannot be opened, is given an empty disk: it asks to be let in,
-//! and is brought what it had. One that cannot read some of its rows is started again, which makes it give up those copies.
+//! A node that is out of service, because its disk is stale, has a gap in its WAL or cannot be opened, gets an empty
+//! disk. It then asks to rejoin and is rebuilt. A node that cannot read some of its rows is restarted, which makes it
+//! discard the affected replicas.
 
 use super::context::Context;
 use super::faults::wipe;
@@ -11,12 +12,12 @@ use quorate_traces::DiskFate;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// So long a machine is down for either, in microseconds.
+/// The downtime for either repair, in microseconds.
 const DOWN: u64 = 1_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Mending {
-    /// Who was started again for its rows: once is enough, or nothing helps.
+    /// Nodes that were restarted because of damaged rows. If one restart does not help, more will not.
     restarted: BTreeSet<usize>,
 }
 
@@ -30,8 +31,8 @@ impl Mending {
         for node in 0..hosts.len() {
             match self.remedy(hosts, cluster, node) {
                 Some(Remedy::EmptyDisk) => {
-                    cx.mark("service: who stays out is given an empty disk");
-                    // Nobody tells it to found anything.
+                    cx.mark("service: a fenced node is given an empty disk");
+                    // The operator does not tell the node to bootstrap a cluster.
                     hosts.all[node].is_founder = false;
                     wipe(cx, hosts, node, DOWN);
                 }

@@ -1,24 +1,25 @@
-//! First everything may go wrong; then everything is healed, and the cluster must come to rest.
+//! The phases of a run: faults, then healing, after which the cluster must converge and become quiescent.
 //!
-//! At [`quorate_traces::Phases::heal_at`] all faults end, all machines start, and the clocks that stood still run. Once
-//! every operation has ended, every node that may count does and nothing is on its way, homes that compare themselves have to
-//! come to hold the same by that alone. Then each key is read once, at ALL, which repairs what lags where they do not.
-//! Before that, each key that holds a version from the far
-//! future is written through every node: clocks are right again, so writes have to work again, by themselves. When
-//! nothing is on its way any more, the homes of each key are compared with one another and with the ledger. In some runs
-//! the first question of each of these reads is lost on every link, since a cluster that never asks twice would otherwise
-//! look well. At last all homes are asked to compare themselves: at rest nothing may differ, and nothing is brought.
+//! At [`quorate_traces::Phases::heal_at`] all faults end, all machines start and frozen clocks resume. The run waits
+//! until every operation has ended, every node that can be a member is one, and no messages are in flight. Then:
 //!
-//! Reads at ALL repair whatever was lost before they came. So in some runs one node alone reads, first as its clients would:
-//! two such reads bring what they have returned to every home that answers in time. What one home alone holds they need not find,
-//! so where homes still differ it goes on as in any other run. And in some nobody reads: then every home that held an acknowledged write still does, or, where homes compare
-//! themselves, all do.
+//! 1. If anti-entropy is enabled, it alone must make the replicas equal.
+//! 2. Each key that holds a far-future version is written through every node. The clocks are correct again, so writes
+//!    must succeed without intervention.
+//! 3. Each key is read once at ALL, which repairs lagging replicas if anti-entropy is off. In some runs the first query
+//!    of each read is dropped on every link, because a cluster that never resends would otherwise pass.
+//! 4. Once no messages are in flight, the replicas of each key are compared with each other and with the acknowledged
+//!    writes. All replicas also run anti-entropy once more, which must find no difference and transfer nothing.
+//! 5. After all checks of stored data, each key is written once more, and the write must be acknowledged. Nothing else
+//!    would expose a cluster that answers every write with an unknown outcome.
 //!
-//! At the very end, when all that was held has been judged, each key is written once more, and that has to be acknowledged: of
-//! a cluster that answers every write with "perhaps" nothing else would tell.
+//! Reads at ALL repair earlier losses and so can hide them. In some runs a single node therefore reads first, at the
+//! level that clients use: two such reads must repair every replica that answers in time. They may miss a version that
+//! only one replica holds, so if replicas still differ, the run continues as usual. Other runs have no final reads:
+//! every replica that held an acknowledged write must then still hold it or, with anti-entropy, every replica must.
 //!
-//! A node whose disk was harmed on purpose may stay out for good, or refuse some of its keys; these are then read on all
-//! others, and it is not compared.
+//! A node with injected disk damage may stay fenced, or refuse some of its keys. Those keys are then read from all
+//! other replicas, and the node is left out of the comparison.
 
 use super::clients::Clients;
 use super::context::Context;
@@ -40,56 +41,57 @@ use quorate_traces::{FaultKind, LastReads, Latency, Level, Scheduler, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How often it is asked whether everything is done.
+/// The interval between checks of whether the current phase is complete.
 const PROBE_EVERY: u64 = 20_000;
-/// How long a cluster of which nothing is demanded may take for its last reads.
+/// The time allowed for the final reads in a run that does not require liveness.
 const LAST_READS_WITHIN: u64 = 3_000_000;
 
-/// Registers have one level, a majority, and a home that does not know the coordinator's boot yet does not hear its
-/// question: their last reads are repeated through every coordinator while homes differ, and so often more. So are all reads
-/// of runs in which one node reads alone at first.
+/// The number of extra rounds of final reads. Registers are always read at a majority, and a replica ignores queries
+/// until it knows the coordinator's boot. So while replicas differ, their final reads are repeated through every
+/// coordinator and then this many more times. The same applies to all keys in runs where a single node reads first.
 const ROUNDS_EXTRA: u32 = 3;
 
-/// So many attempts at the closing write of a key are expected at most, beside a record of so many bytes.
+/// The maximum expected number of attempts at a key's closing write, and (`SMALL_RECORD_BYTES`) the largest existing
+/// record that leaves room for them.
 const TRIES_MAX: usize = 10;
 const SMALL_BYTES: usize = 512;
 
-/// In one of so many runs it is looked at what a cluster sends that has nothing to do, for so long.
+/// One in this many runs measures the traffic of the idle cluster, for `IDLE_DURATION` microseconds.
 const REST_IN: u64 = 4;
 const REST: u64 = 1_000_000;
 
-/// After these a copy may be brought from others what it lacks, whenever that is found out.
+/// The faults after which a replica may be rebuilt, at whatever time the loss is detected.
 const LOSES_COPIES: [FaultKind; 6] =
     [FaultKind::Wipe, FaultKind::Restore, FaultKind::Rot, FaultKind::TreeRot, FaultKind::Misdirect, FaultKind::Lying];
 
-/// So often one node reads alone, and waits for no more homes than its clients do.
+/// The number of rounds in which a single node reads, at the level that clients use.
 const USUAL_ROUNDS: u32 = 2;
 
-/// How far a run has come.
+/// The phase of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
-    /// Everything may go wrong.
+    /// Faults may occur.
     #[default]
     Faults,
-    /// Healed: operations end, nodes come back.
+    /// All faults have healed. Operations finish and nodes return.
     Healed { deadline: u64 },
-    /// Homes compare themselves until they hold the same, and nobody reads meanwhile.
+    /// Anti-entropy runs until the replicas are equal. There are no reads.
     Repairing { deadline: u64 },
-    /// Keys that hold a version from the far future are written: the operations that do it.
+    /// Keys that hold a far-future version are written by the operations in `writes`.
     LastWrites { deadline: u64, writes: Vec<u32> },
-    /// Each key is read once: the operations that do it.
+    /// Each key is read once, by the operations in `reads`.
     LastReads { deadline: u64, reads: Vec<u32>, rounds: u32 },
-    /// Nothing more is asked; messages come to rest.
+    /// There are no more requests, and the remaining messages drain.
     Settling { deadline: u64, quiet_probes: u32, rounds: u32 },
-    /// Nothing changes any more: homes that are asked to compare themselves have nothing to say to each other.
+    /// The data no longer changes, so a forced anti-entropy round must find no differences.
     Comparing { deadline: u64 },
-    /// Nothing is left to do: what is sent until then is sent for ever.
+    /// The cluster is idle. Any traffic until `until` counts as permanent background traffic.
     Resting { deadline: u64, until: u64, before: Sent, epoch: Option<Epoch> },
-    /// What nobody waits for goes by itself.
+    /// Background cleanup removes the leftovers.
     Tidying { deadline: u64, since: u64 },
-    /// What is held has been judged, and each key is written once: the operations that do it.
+    /// The stored data has been checked, and each key is written once by the operations in `writes`.
     Serving { deadline: u64, writes: Vec<u32> },
-    /// Over.
+    /// The run has ended.
     Over { complete: bool },
 }
 
@@ -101,7 +103,7 @@ impl Phase {
         !matches!(self, Self::Faults)
     }
 
-    /// Everything is healed.
+    /// Heals all faults and enters the `Healed` phase.
     pub(crate) fn heal(&mut self, cx: &mut Context, faults: &mut Faults, hosts: &mut Hosts) {
         let within = cx.plan.shape.phases.live_within.unwrap_or(LAST_READS_WITHIN);
         *self = Self::Healed { deadline: cx.now.saturating_add(within) };
@@ -110,11 +112,12 @@ impl Phase {
         cx.at(cx.now + PROBE_EVERY, 0, Event::Probe);
     }
 
-    /// Is everything done? Then on to the next phase.
+    /// Checks whether the current phase is complete, and if so advances to the next.
     pub(crate) fn probe(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service) {
         match std::mem::take(self) {
             Self::Healed { deadline } => {
-                // Clients ask one thing after the other, and each may rightly take until its timeout: that time is not the cluster's.
+                // Clients issue operations one at a time, and each may rightly take until its timeout. That time does
+                // not count against the cluster.
                 let anew =
                     cx.plan.shape.phases.live_within.map(|within| clients.last_planned_end.saturating_add(within));
                 let deadline = deadline.max(anew.unwrap_or(0));
@@ -124,7 +127,12 @@ impl Phase {
                 } else {
                     *self = Self::Healed { deadline };
                 }
-                self.check_deadline(cx, (clients, hosts, service), deadline, "operations ended and nodes served");
+                self.check_deadline(
+                    cx,
+                    (clients, hosts, service),
+                    deadline,
+                    "all operations ended and all nodes were serving",
+                );
             }
             Self::Repairing { deadline } => {
                 if !is_repaired(cx, hosts, service) {
@@ -143,11 +151,11 @@ impl Phase {
                     cx,
                     (clients, hosts, service),
                     deadline,
-                    "homes held the same, by comparing themselves alone",
+                    "anti-entropy alone made the replicas equal",
                 );
             }
             Self::LastWrites { deadline, mut writes } => {
-                // By the same node: whoever found out has to know it the next time.
+                // Retry through the same node: having detected the future version, it must succeed the next time.
                 let again = |clients: &mut Clients, key, at: usize| {
                     let via = clients.op(at as u32 - 1).0.via;
                     last_write(cx, clients, hosts, key, via, at)
@@ -160,7 +168,12 @@ impl Phase {
                 } else {
                     *self = Self::LastWrites { deadline, writes };
                 }
-                self.check_deadline(cx, (clients, hosts, service), deadline, "keys from the future could be written");
+                self.check_deadline(
+                    cx,
+                    (clients, hosts, service),
+                    deadline,
+                    "keys with far-future versions could be written",
+                );
             }
             Self::LastReads { deadline, mut reads, rounds } => {
                 let again = |clients: &mut Clients, key, at| last_read(cx, clients, hosts, service, key, at, rounds);
@@ -168,7 +181,7 @@ impl Phase {
                     true => Self::Settling { deadline, quiet_probes: 0, rounds },
                     false => Self::LastReads { deadline, reads, rounds },
                 };
-                self.check_deadline(cx, (clients, hosts, service), deadline, "each key had been read once");
+                self.check_deadline(cx, (clients, hosts, service), deadline, "every key was read once");
             }
             Self::Settling { deadline, quiet_probes, rounds } => {
                 *self = match (is_ready(cx, clients, hosts), quiet_probes) {
@@ -176,31 +189,26 @@ impl Phase {
                     (true, 0) => Self::Settling { deadline, quiet_probes: 1, rounds },
                     (false, _) => Self::Settling { deadline, quiet_probes: 0, rounds },
                 };
-                self.check_deadline(cx, (clients, hosts, service), deadline, "messages had come to rest");
+                self.check_deadline(cx, (clients, hosts, service), deadline, "message traffic settled");
             }
             Self::Comparing { deadline } => {
                 *self = match hosts.have_compared() {
                     true => idle(cx, clients, hosts, service, deadline),
                     false => Self::Comparing { deadline },
                 };
-                self.check_deadline(
-                    cx,
-                    (clients, hosts, service),
-                    deadline,
-                    "homes had compared what they hold at rest",
-                );
+                self.check_deadline(cx, (clients, hosts, service), deadline, "the final anti-entropy round completed");
             }
             Self::Resting { deadline, until, before, epoch } if cx.now >= until => {
                 let (span, sent) = (cx.now + REST - until, hosts.sent.since(before));
-                // Partitions that move are something to do, and so are messages that a fault has held back.
+                // The cluster is not idle while partitions move, or while messages delayed by a fault still arrive.
                 let healed = (until - REST).checked_sub(hosts.healed.0.max(hosts.held_until));
                 if let Some(healed) = healed.filter(|_| latest_epoch(hosts) == epoch) {
-                    // Whoever joined last may have just been let in.
+                    // The last node to join may have been admitted only just now.
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty();
                     let refilled = has_joined || LOSES_COPIES.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
                     cx.see(Seen::Rested { span, healed, sent, refilled });
                 } else {
-                    cx.mark("rest: traffic is not judged, since there was something to do");
+                    cx.mark("idle: traffic not checked because the cluster was still busy");
                 }
                 *self = Self::Tidying { deadline, since: until - REST };
             }
@@ -211,7 +219,7 @@ impl Phase {
                     true => Self::Over { complete: true },
                     false => Self::Serving { deadline, writes },
                 };
-                self.check_deadline(cx, (clients, hosts, service), deadline, "each key could be written");
+                self.check_deadline(cx, (clients, hosts, service), deadline, "every key could be written");
             }
             phase @ (Self::Faults | Self::Resting { .. } | Self::Over { .. }) => *self = phase,
         }
@@ -234,12 +242,12 @@ impl Phase {
         if cx.plan.shape.phases.live_within.is_some() {
             let unfinished = unfinished(clients, hosts, service);
             cx.see(Seen::RanOut {
-                why: format!("everything was healed, but time ran out before {what}: {unfinished}"),
+                why: format!("all faults healed, but the deadline passed before {what}: {unfinished}"),
             });
         }
     }
 
-    /// The end of a run: what only the whole can show.
+    /// Runs the checks that need the whole run.
     pub(crate) fn conclude(&self, cx: &mut Context, clients: &Clients, hosts: &Hosts, service: &Service) {
         if *self == (Self::Over { complete: true }) && !cx.is_broken() {
             if cx.plan.shape.phases.live_within.is_none() {
@@ -253,7 +261,7 @@ impl Phase {
     }
 }
 
-/// Whether all these operations have ended well; whichever has not is asked once more.
+/// Returns whether all of `ops` have succeeded. Retries each one that failed or has an unknown outcome.
 fn is_acknowledged(
     clients: &mut Clients,
     asked: &mut [u32],
@@ -274,13 +282,13 @@ fn is_acknowledged(
     all
 }
 
-/// Whether homes compare what they hold, and something is demanded of that.
+/// Returns whether anti-entropy is enabled and required to converge.
 fn compares(cx: &Context) -> bool {
     cx.plan.shape.patience.repair > 0 && cx.plan.shape.phases.live_within.is_some()
 }
 
-/// Whether homes have found out by themselves what they lack; where they compare nothing, nobody waits for that. Who has
-/// lost something of a partition for good cannot be compared.
+/// Returns whether anti-entropy has made the replicas equal, or `true` if it is disabled. A replica that has
+/// permanently lost part of a partition cannot take part.
 fn is_repaired(cx: &Context, hosts: &Hosts, service: &Service) -> bool {
     if !compares(cx) {
         return true;
@@ -294,22 +302,22 @@ fn is_repaired(cx: &Context, hosts: &Hosts, service: &Service) -> bool {
     (0..cx.keys.len()).all(is_alike)
 }
 
-/// Whether a home has lost something of a key's partition for good, and takes nothing in.
+/// Returns whether a replica of `key` has permanently lost part of its partition, and so accepts no repairs.
 fn has_harmed_home(cx: &Context, hosts: &Hosts, service: &Service, key: usize) -> bool {
     let facts = &cx.keys[key];
     let range = RowRange::data(facts.place.0, facts.place.1);
     service.counted_homes(&facts.key).into_iter().any(|home| hosts.lacks(home, range))
 }
 
-/// Nothing is kept for anybody any more. Where no process died, nothing excuses a home that lacks what
-/// others have stood in for; and where each coordinator is a home, which keeps what others have missed itself, nothing that
-/// was acknowledged.
+/// Checks hinted handoff once all hints are replayed. If no process crashed, every replica must hold the writes that
+/// fallback replicas acknowledged. If every coordinator is a replica, and so stores hints itself, every replica must
+/// hold all acknowledged writes.
 fn judge_hints(cx: &mut Context, hosts: &Hosts, service: &Service) {
     if cx.plan.shape.service.is_some() || !hosts.nobody_died() {
         return;
     }
     for key in 0..cx.keys.len() {
-        // Nobody waits for a home that has lost something of any partition: it may still be brought the others.
+        // The run does not wait for a replica with damage in any partition, so its hints may still be pending.
         if service.counted_homes(&cx.keys[key].key).into_iter().any(|home| !hosts.is_whole(home)) {
             continue;
         }
@@ -319,7 +327,7 @@ fn judge_hints(cx: &mut Context, hosts: &Hosts, service: &Service) {
     }
 }
 
-/// Whether clocks order the versions of a key, and some home holds one that is too far ahead of the true time.
+/// Returns whether `key` is ordered by timestamps and some replica holds a version too far ahead of real time.
 fn is_from_the_future(cx: &mut Context, hosts: &Hosts, service: &Service, key: usize) -> bool {
     let patience = &cx.plan.shape.patience;
     let wall = WallTime::from_micros(WALL_START + cx.now);
@@ -329,7 +337,7 @@ fn is_from_the_future(cx: &mut Context, hosts: &Hosts, service: &Service, key: u
     let is_future =
         cx.keys[key].versions == Versions::Clock && held.iter().filter_map(|(_, record)| *record).any(is_far);
     if is_future {
-        cx.mark("last writes: a key from the future was written");
+        cx.mark("final writes: a key with a far-future version was written");
     }
     is_future
 }
@@ -339,7 +347,7 @@ fn last_write(cx: &mut Context, clients: &mut Clients, hosts: &Hosts, key: usize
     clients.add(cx, hosts, key as u32, via, Level::Quorum, Some(value))
 }
 
-/// What every home holds in the end.
+/// Checks the final records of all replicas.
 fn judge_what_is_held(cx: &mut Context, hosts: &Hosts, service: &Service) {
     let alike = cx.plan.shape.phases.live_within.is_some();
     let unread = cx.plan.shape.phases.last_reads == LastReads::Nobody && !compares(cx);
@@ -352,7 +360,7 @@ fn judge_what_is_held(cx: &mut Context, hosts: &Hosts, service: &Service) {
     }
 }
 
-/// All that was held is judged now, and then written over.
+/// Checks the stored data, then starts the closing writes that overwrite it.
 fn serve(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service, deadline: u64) -> Phase {
     if cx.plan.shape.phases.live_within.is_none() {
         return Phase::Over { complete: true };
@@ -362,8 +370,8 @@ fn serve(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &S
         return Phase::Over { complete: true };
     }
     (hosts.same_at_rest, hosts.asked) = (None, None);
-    // A key that has as many values as it may, by number or length, takes no other from somebody who has not seen them; and an
-    // attempt that came to nothing may have left one more.
+    // A key at its sibling limit, by count or size, rejects a write that has not seen the siblings. Each failed attempt
+    // may also add one.
     let values_max = usize::from(cx.plan.shape.patience.siblings_max);
     let has_room = |key: &usize| {
         let is_small = |record: &Record| match record {
@@ -388,10 +396,11 @@ fn closing_write(
     attempt: usize,
 ) -> u32 {
     let value = format!("end {key} {attempt}").into_bytes().into();
-    // Whoever went from node to node would find the head of a chain in the end, which needs no message to be asked.
+    // Keep the coordinator fixed for chains. Rotating would eventually reach the head, which needs no message to accept
+    // the write.
     let turn = if cx.keys[key].is_chained() { key } else { key + attempt };
     let via = hosts.coordinator(turn).unwrap_or(NodeId(1));
-    // Where copies are spread over regions each region that has some can be asked, in half of the runs.
+    // In half of the multi-region runs, require a quorum in each region that has replicas.
     let space = &cx.keys[key].space;
     let may = space.rules().levels == Levels::PerRequest && !cx.keys[key].linearizable;
     let in_each = cx.plan.shape.cluster.regions > 1 && may && cx.plan.shape.seed.is_multiple_of(2);
@@ -400,7 +409,7 @@ fn closing_write(
     clients.add(cx, hosts, key as u32, via, level, Some(value))
 }
 
-/// A level that can be met by the homes of a key that are there; `usual`, if they all are.
+/// Returns a level that the available replicas of `key` can satisfy: `usual` if all of them are available.
 fn level_of(cx: &Context, hosts: &Hosts, service: &Service, key: usize, usual: Level) -> Level {
     let facts = &cx.keys[key];
     let counted = service.answering(&facts.key, |home| hosts.has(home, &facts.row()));
@@ -411,7 +420,7 @@ fn level_of(cx: &Context, hosts: &Hosts, service: &Service, key: usize, usual: L
     }
 }
 
-/// Nothing is left to do. In some runs time passes like that.
+/// Handles a cluster with no work left. In some runs it is kept idle to measure its traffic.
 fn idle(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service, deadline: u64) -> Phase {
     let is_whole = (0..hosts.len()).all(|node| hosts.is_whole(node));
     if cx.plan.shape.phases.live_within.is_none() || !is_whole {
@@ -423,7 +432,7 @@ fn idle(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Se
     Phase::Resting { deadline, until: cx.now + REST, before: hosts.sent, epoch: latest_epoch(hosts) }
 }
 
-/// Waits until nothing is left over; the time of that is not the clients'.
+/// Waits until no leftovers remain. This time does not count against the liveness deadline.
 fn tidy(
     cx: &mut Context,
     clients: &mut Clients,
@@ -432,7 +441,7 @@ fn tidy(
     deadline: u64,
     since: u64,
 ) -> Phase {
-    // Whoever has left meanwhile is rightly missed, and clears nothing any more.
+    // A node that has left meanwhile is rightly considered dead, and no longer cleans up.
     let is_whole = (0..hosts.len()).all(|node| hosts.is_whole(node));
     let Some(leftover) = garbage::first(cx, hosts, since).filter(|_| is_whole && !cx.oracles.is_deceived()) else {
         return serve(cx, clients, hosts, service, deadline.saturating_add(cx.now - since));
@@ -447,7 +456,7 @@ fn latest_epoch(hosts: &Hosts) -> Option<Epoch> {
     (0..hosts.len()).filter_map(|node| hosts.epoch(node)).max()
 }
 
-/// Nobody asks any more: over, once homes have compared themselves where they do.
+/// Checks the traffic since healing, and starts the final anti-entropy round if there is one.
 fn rest(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Service, deadline: u64) -> Phase {
     let (healed, before) = hosts.healed;
     let (span, ops) = (cx.now - healed, clients.count() as u64);
@@ -459,7 +468,8 @@ fn rest(cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts, service: &Se
     Phase::Comparing { deadline }
 }
 
-/// Everything is quiet: over, or keys are read once more whose homes differ because their reads need not reach all.
+/// Continues once the cluster is quiescent. Reads again any key whose replicas differ because its reads need not reach
+/// all of them.
 fn rest_or_read_on(
     cx: &mut Context,
     clients: &mut Clients,
@@ -470,7 +480,7 @@ fn rest_or_read_on(
 ) -> Phase {
     let by_one = cx.plan.shape.phases.last_reads == LastReads::OneNode;
     let is_read = cx.plan.shape.phases.last_reads != LastReads::Nobody;
-    // A damaged copy is compared with nobody, and may have come to count since the key was read.
+    // A damaged replica is excluded from anti-entropy, and may have become in sync since the key was read.
     let is_again =
         |key: usize| is_read && (by_one || cx.keys[key].register || has_harmed_home(cx, hosts, service, key));
     let differs = |key: &usize| is_again(*key) && !cx.oracles.agree(*key, &finals(cx, hosts, service, *key));
@@ -491,7 +501,7 @@ fn rest_or_read_on(
     Phase::LastReads { deadline, reads, rounds: rounds + 1 }
 }
 
-/// Whether every home answers a read before its coordinator stops listening, and has room for what it is brought.
+/// Returns whether every replica answers a read before the coordinator stops listening, and has room for the repair.
 fn answer_in_time(cx: &Context, hosts: &Hosts) -> bool {
     let Shape { net, patience, scheduler, phases, .. } = &cx.plan.shape;
     let Latency::Uniform { max, .. } = net.latency else { return false };
@@ -501,7 +511,7 @@ fn answer_in_time(cx: &Context, hosts: &Hosts) -> bool {
         && (0..hosts.len()).all(|node| hosts.is_whole(node))
 }
 
-/// Every home holds what the last read of a key has returned.
+/// Checks that every replica holds the version that the last read of `key` returned.
 fn judge_read_repair(cx: &mut Context, clients: &Clients, hosts: &Hosts, service: &Service, key: usize) {
     let of_key = |op: &u32| clients.op(*op).1 as usize == key;
     let Some(op) = (0..clients.count() as u32).rev().find(of_key) else { return };
@@ -510,8 +520,8 @@ fn judge_read_repair(cx: &mut Context, clients: &Clients, hosts: &Hosts, service
     cx.see(Seen::ReadTwice { key, op, read, held: &held });
 }
 
-/// What each counted home of a key holds. Where nobody reads, a copy of which some rows are damaged is brought nothing, be it of
-/// other keys: nobody is compared with it.
+/// Returns the record of `key` on each in-sync replica. Without final reads, a replica with any damaged rows in the
+/// partition is left out, because it receives no repairs even for other keys.
 fn finals<'a>(cx: &Context, hosts: &'a Hosts, service: &Service, key: usize) -> Vec<(usize, Option<&'a Record>)> {
     let facts = &cx.keys[key];
     let is_read = cx.plan.shape.phases.last_reads != LastReads::Nobody;
@@ -527,8 +537,8 @@ fn finals<'a>(cx: &Context, hosts: &'a Hosts, service: &Service, key: usize) -> 
     held.collect()
 }
 
-/// Whether a home for which nobody has waited can read more of a key than some sound one holds. By which of its rows are damaged it
-/// brings that to the others at any time, or never.
+/// Returns whether a damaged replica that the run did not wait for holds a readable version that an intact replica
+/// lacks. Depending on which rows are damaged, it may propagate that version at any time, or never.
 fn may_spread(cx: &Context, hosts: &Hosts, service: &Service, key: usize) -> bool {
     let (row, sound) = (cx.keys[key].row(), finals(cx, hosts, service, key));
     let is_harmed = |home: &usize| hosts.has(*home, &row) && sound.iter().all(|(other, _)| other != home);
@@ -545,19 +555,19 @@ fn unfinished(clients: &Clients, hosts: &Hosts, service: &Service) -> String {
             None => words.push(format!("{} is down", node_name(node))),
             Some(running) => match running.node.standing() {
                 Standing::Member if running.is_idle() => {}
-                Standing::Member => words.push(format!("{} is at work", node_name(node))),
+                Standing::Member => words.push(format!("{} is busy", node_name(node))),
                 standing => words.push(format!("{} is {standing:?}", node_name(node))),
             },
         }
     }
     let (open, flying) = (clients.open(), hosts.flying.foreground);
-    words.push(format!("{open} operations open, {flying} messages on their way"));
+    words.push(format!("{open} operations open, {flying} messages in flight"));
     words.extend(service.unfinished(hosts));
     words.join(", ")
 }
 
-/// Nothing is on its way, and nobody is at work: what is read now is not overtaken by what was asked before. A client
-/// that went away may have left a request on its way, too.
+/// Returns whether no messages are in flight and no node is busy, so that no earlier request can overtake a read that
+/// starts now. A disconnected client may also have left a request in flight.
 fn is_quiet(cx: &Context, hosts: &Hosts) -> bool {
     let asked = |event: &Event| matches!(event, Event::Ask { .. });
     hosts.are_at_rest() && !cx.queue.any(asked)
@@ -578,13 +588,13 @@ fn last_read(
     round: u32,
 ) -> u32 {
     let by_one = cx.plan.shape.phases.last_reads == LastReads::OneNode;
-    // One answer is compared with no other.
+    // Read at least two replicas, since a single response has nothing to be compared with.
     let facts = &cx.keys[key];
     let few = Level::Homes(facts.space.r.max(2).min(facts.n()));
     let usual = if by_one && round <= USUAL_ROUNDS { few } else { Level::All };
     let level = level_of(cx, hosts, service, key, usual);
     let from = if by_one && round <= USUAL_ROUNDS { cx.plan.shape.seed as usize % hosts.len() } else { key + attempt };
     let via = hosts.coordinator(from).unwrap_or(NodeId(1));
-    // A client of its own for each read, so that none waits for another.
+    // Each read has its own client, so that none waits for another.
     clients.add(cx, hosts, key as u32, via, level, None)
 }

@@ -1,25 +1,28 @@
-//! What happens next: a heap of packed keys over a table of events.
+//! The event queue: a priority queue of packed keys over a table of events.
 //!
-//! A key is time, tie and slot in one `u128`, so that ordering two events is one comparison. The tie follows from the
-//! seed: events of one microsecond come in an order that nobody chose, and each seed explores another.
-//! Up to a few thousand pending events nothing in the standard library is faster than its binary heap. Most of what is
-//! far away (the plan's operations, the ends of patience) is pushed in order, and stands in a line of its own: there it
-//! costs no comparisons, and the heap stays small.
+//! A key packs the time, a tie-break and the slot into one `u128`, so ordering two events takes one comparison. The
+//! tie-break derives from the seed, so simultaneous events run in a pseudo-random order, and each seed explores a
+//! different one.
+//!
+//! For up to a few thousand pending events, the binary heap is the fastest structure in the standard library. Most
+//! distant events (planned operations and timeouts) are pushed in order, and go to a separate FIFO queue. That costs no
+//! comparisons and keeps the heap small.
 
 use crate::table::Table;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-/// Pending events, soonest first.
+/// The pending events, earliest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "E: Clone + Deserialize<'de>"))]
 pub(crate) struct Queue<E> {
     keys: BinaryHeap<Reverse<u128>>,
-    /// Keys that were each pushed behind all before them, in order.
+    /// Keys that were pushed in ascending order, and so need no heap.
     line: VecDeque<u128>,
     events: Table<Option<E>>,
-    /// Empty slots; the last one is taken next. Part of a snapshot: equal ties come in the order of their slots.
+    /// Empty slots; the last is reused first. Snapshots include this list, because events with equal tie-breaks run in
+    /// slot order.
     free: Vec<u32>,
 }
 
@@ -30,7 +33,7 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E: Clone> Queue<E> {
-    /// Adds an event; of two at one time the one with the lower tie comes first.
+    /// Adds an event. Of two simultaneous events, the one with the lower `tie` comes first.
     pub(crate) fn push(&mut self, at: u64, tie: u32, event: E) {
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -49,17 +52,17 @@ impl<E: Clone> Queue<E> {
         }
     }
 
-    /// Takes the soonest.
+    /// Removes and returns the earliest event.
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
         let in_line = self.soonest()? == self.line.front().copied().unwrap_or(u128::MAX);
         let key = if in_line { self.line.pop_front() } else { self.keys.pop().map(|Reverse(key)| key) }?;
         let slot = key as u32;
         self.free.push(slot);
-        let event = self.events[slot as usize].take().expect("a key names an event");
+        let event = self.events[slot as usize].take().expect("every key refers to an event");
         Some(((key >> 64) as u64, event))
     }
 
-    /// Looks at the soonest.
+    /// Returns the earliest event without removing it.
     pub(crate) fn peek(&self) -> Option<(u64, &E)> {
         let key = self.soonest()?;
         Some(((key >> 64) as u64, self.events[key as u32 as usize].as_ref()?))
@@ -70,11 +73,11 @@ impl<E: Clone> Queue<E> {
         heaped.into_iter().chain(self.line.front().copied()).min()
     }
 
-    /// Takes out all events of some kind, soonest first.
+    /// Removes and returns all events that match `predicate`, earliest first.
     pub(crate) fn extract(&mut self, which: impl Fn(&E) -> bool) -> Vec<(u64, E)> {
         let events = &mut self.events;
         let is_taken = |key: u128| events[key as u32 as usize].as_ref().is_some_and(&which);
-        // A heap's inner order is not part of its value; in order of keys the slots become free in one order only.
+        // Sort the keys, so that the order of the free slots does not depend on the heap's internal layout.
         let pending = self.keys.iter().map(|Reverse(key)| *key).chain(self.line.iter().copied());
         let mut keys: Vec<u128> = pending.filter(|key| is_taken(*key)).collect();
         keys.sort_unstable();
@@ -87,12 +90,12 @@ impl<E: Clone> Queue<E> {
         keys.into_iter().filter_map(&mut take).collect()
     }
 
-    /// Whether an event of some kind is pending. Looks at all of them.
+    /// Returns whether any pending event matches `predicate`. Scans all events.
     pub(crate) fn any(&self, which: impl Fn(&E) -> bool) -> bool {
         self.events.iter().flatten().any(which)
     }
 
-    /// Whether none is pending.
+    /// Returns whether no events are pending.
     #[cfg(test)]
     fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.line.is_empty()

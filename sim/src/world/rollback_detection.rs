@@ -1,67 +1,69 @@
-//! Who would notice that a disk was put back.
+//! Rollback detection model: tracks which peers would notice that a node's disk was restored from an older copy.
 //!
-//! A copy of a disk that nobody has marked passes for what it was, unless somebody remembers more of its owner: a later boot,
-//! which members have on their own disks, or more of its log, which they keep in memory. A node that has started again counts
-//! once a majority, itself included, knows of nothing that it has lost. So a copy can deceive a cluster only where that many
-//! may have forgotten, or never knew. Then nothing is demanded any more that leans on disks; anywhere else everything is.
+//! An unmarked copy of a disk passes as current unless a peer remembers a later state of its node: a later boot number,
+//! which peers store on disk, or a later log position, which they keep in memory. A restarted node becomes a full
+//! member once a majority, including itself, knows of nothing that it has lost. A copy can therefore go undetected only
+//! if that many nodes may have forgotten the later state, or never knew it. In that case the properties that rely on
+//! disks are waived; in every other case they all apply.
 //!
-//! A log whose newest batch has rotted, and has no sound mark behind it, is such a copy as well.
+//! A WAL whose newest batch has rotted, with no intact commit marker after it, counts as such a copy too.
 //!
-//! What somebody remembers follows here from what was delivered, not from what he says.
+//! What a peer remembers is derived from the messages delivered to it, not from what it reports.
 
 use quorate_core::io::message::Sender;
 use quorate_core::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module's page. Kept for plans alone in which there may be such a copy.
+/// Tracks what each node remembers about its peers. Kept only for plans in which a rollback can happen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Witnesses {
-    /// What a node knows of another: who, and of whom.
+    /// Each node's knowledge of each peer, by observer and peer.
     known: BTreeMap<(usize, usize), Known>,
     suspects: BTreeMap<usize, Suspect>,
-    /// The life in which each node has counted last.
+    /// The incarnation in which each node was last a full member.
     lives: BTreeMap<usize, Incarnation>,
-    /// Of which life the boots were that have introduced themselves, by their nonces.
+    /// The incarnation of each boot that has introduced itself, by nonce.
     introduced: BTreeMap<u64, Incarnation>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Known {
     life: Incarnation,
-    /// The latest boot of that life that it has accepted; on its disk.
+    /// The latest boot of that incarnation that the observer has accepted. Stored on its disk.
     boot: Boot,
-    /// The boot that it accepts, and how much of its log that has called durable; in its memory.
+    /// The boot that the observer currently accepts, and (`durable_position`) the highest log position that boot has
+    /// reported as durable. Kept in memory.
     accepted: Option<Boot>,
     heard: LogPosition,
 }
 
-/// A node on a copy that was put back, until it counts.
+/// A node that runs on a rolled-back disk and is not yet a full member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Suspect {
     life: Incarnation,
-    /// How far the copy reaches, and the boot that has begun on it.
+    /// The log position that the copy reaches, and the boot that started on it.
     start: Option<(LogPosition, Boot)>,
-    /// Who may have forgotten more than that, at some time since.
+    /// The peers that, at some time since the rollback, may have remembered no later state.
     vouchers: BTreeSet<usize>,
-    /// How many changes of the cluster were known to any of those who have accepted it since.
+    /// The highest epoch known to any peer that has accepted the node since.
     told: Epoch,
 }
 
 impl Witnesses {
-    /// An older copy of a node's disk is put in its place.
+    /// Records that a node's disk was replaced by an older copy.
     pub(crate) fn put_back(&mut self, node: usize) {
         self.lost_disk(node);
         self.suspects.insert(node, Suspect::default());
     }
 
-    /// A node's disk was taken away, with what it knew.
+    /// Records that a node's disk was lost, and with it the node's knowledge of its peers.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         self.known.retain(|(who, _), _| *who != node);
         self.suspects.remove(&node);
     }
 
-    /// A process has begun.
+    /// Records that a process has started.
     pub(crate) fn started(&mut self, node: usize, nodes: usize, sender: Option<Sender>) {
         for ((who, _), known) in &mut self.known {
             if *who == node {
@@ -70,7 +72,7 @@ impl Witnesses {
         }
         let Self { known, suspects, lives, .. } = self;
         if sender.is_none_or(|sender| lives.get(&node) != Some(&sender.incarnation)) {
-            // A life that has never counted has nothing to deny.
+            // An incarnation that was never a full member has acknowledged nothing that it could lose.
             suspects.remove(&node);
         }
         let vouches = |who: usize, of: usize, life: Incarnation, (recovered, boot): (LogPosition, Boot)| {
@@ -78,7 +80,7 @@ impl Witnesses {
             known.life != life || (known.boot < boot && known.heard <= recovered)
         };
         if let (Some(suspect), Some(sender)) = (suspects.get_mut(&node), sender) {
-            // What a copy has lost stays lost, however much is written behind it.
+            // The data that the copy lacks stays lost, however much is written afterwards.
             let recovered = suspect.start.map_or(sender.position, |(recovered, _)| recovered);
             let start = (recovered, sender.boot);
             (suspect.life, suspect.start) = (sender.incarnation, Some(start));
@@ -92,13 +94,13 @@ impl Witnesses {
         }
     }
 
-    /// A boot introduces itself to somebody.
+    /// Records that a boot introduces itself to a peer.
     pub(crate) fn introduced(&mut self, life: Incarnation, nonce: u64) {
         self.introduced.insert(nonce, life);
     }
 
-    /// A node that has read the changes up to `read` tells another that it knows that boot of it, which may have begun another
-    /// life since.
+    /// Records that `node`, which has applied the changes up to `applied_epoch`, accepts a boot of `peer`. The peer may
+    /// have started another incarnation since.
     pub(crate) fn accepts(&mut self, (node, read): (usize, Epoch), of: usize, (boot, nonce): (Boot, u64)) {
         if let Some(suspect) = self.suspects.get_mut(&of) {
             suspect.told = suspect.told.max(read);
@@ -111,17 +113,17 @@ impl Witnesses {
         (known.boot, known.accepted) = (known.boot.max(boot), Some(boot));
     }
 
-    /// A message arrives.
+    /// Records that `node` receives a message from `peer`.
     pub(crate) fn hears(&mut self, node: usize, of: usize, sender: &Sender) {
-        // Each life counts its boots anew, and a late message of an earlier one is not heard.
+        // Boot numbers restart with each incarnation, and a late message from an earlier one is ignored.
         let is_accepted = |known: &&mut Known| (known.life, known.accepted) == (sender.incarnation, Some(sender.boot));
         if let Some(known) = self.known.get_mut(&(node, of)).filter(is_accepted) {
             known.heard = known.heard.max(sender.position);
         }
     }
 
-    /// A node counts from now on. If it is on a copy of its disk, tells how many others may have forgotten what that has lost,
-    /// and up to which change it can know the cluster from them.
+    /// Records that a node has become a full member. If its disk was rolled back, returns the number of peers that may
+    /// not remember the lost state, and the highest epoch that it can have learned from them.
     pub(crate) fn counts(&mut self, node: usize, life: Incarnation) -> Option<(usize, Epoch)> {
         self.lives.insert(node, life);
         self.suspects.remove(&node).map(|suspect| (suspect.vouchers.len(), suspect.told))

@@ -1,22 +1,22 @@
-//! The configuration service that a run plays, in place of a replicated log: it commits changes, tells each node of them
-//! at that node's own time, and waits where a real one would have to.
+//! A simulated configuration service that can replace the Raft log. It commits changes, notifies each node after that
+//! node's own delay, and waits wherever a real service would have to.
 //!
-//! A registrar with a messenger for each address, some of them slow. Whoever asks to be let in is let in, a wiped node
-//! under its new life, whose copies do not count. Once, one home of every partition is replaced:
+//! Every node that asks to join is admitted. A wiped node is admitted under its new incarnation, with its replicas out
+//! of sync. Once per run, one replica of every partition is replaced:
 //!
-//! | step | what happens | goes on when |
+//! | stage | action | continues when |
 //! |---|---|---|
-//! | waiting | the cluster is founded, and who joined has been let in | all of them are members |
-//! | both | `WriteBoth` is committed: every phase needs both sets of homes | a quorum of the old and of the new homes acts under it |
-//! | copying | every key is read and written back, since nothing streams yet | each has been: at ALL of both sets, a register at the joint quorum |
-//! | done | `UseNew` is committed; `Abort` where a home is out for good | |
+//! | waiting | the cluster bootstraps, and joining nodes are admitted | all of them are members |
+//! | writing both | `WriteBoth` is committed: every phase needs both replica sets | quorums of the old and the new replicas have applied it |
+//! | copying | every key is read and written back, in place of streaming | each read has succeeded: at ALL of both sets, or for a register at the joint quorum |
+//! | done | `UseNew` is committed, or `Abort` if a replica is permanently unavailable | |
 //!
-//! In some runs the cluster decides itself. Then this is its operator: what is wanted is proposed to one node after the other, until
-//! the cluster is as it should be, and what was decided is seen when the first node acts by it. It begins the replacement, and
-//! the new homes complete it; and it looks after disks that were harmed (mending.rs).
+//! In some runs the cluster has its own Raft log, and this module acts as its operator. It proposes each desired change
+//! to one node after another until the change is committed, which it learns when the first node applies it. It starts
+//! the replacement, which the new replicas complete, and it repairs damaged disks.
 //!
-//! State: what was committed, what the cluster is by that, and how far each node says to have come. A node that comes
-//! back is told from what its disk holds on: the service keeps all changes.
+//! The state consists of the committed changes, the resulting cluster state, and the epoch that each node has reported.
+//! All changes are kept, so a restarted node is notified from the epoch on its disk onward.
 
 use super::bootstrap::{MOVES_MAX, member};
 use super::clients::Clients;
@@ -34,41 +34,41 @@ use quorate_core::types::row::RowRange;
 use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
 
-/// How often the service looks whether it can go on.
+/// The interval at which the service checks whether it can proceed.
 const LOOKS_EVERY: u64 = 5_000;
-/// How often an operator proposes what is wanted.
+/// The interval at which the operator proposes pending changes.
 const PROPOSES_EVERY: u64 = 50_000;
-/// How long it waits before it tells a node again that has not taken what it was told.
+/// The delay before a node is notified again of a change that it has not applied.
 const TELLS_AGAIN: u64 = 20_000;
 
-/// See the module's page.
+/// The state of the simulated configuration service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Service {
     plan: Option<ServicePlan>,
-    /// What the changes so far make of the cluster.
+    /// The cluster state after all committed changes.
     pub(crate) cluster: ClusterState,
-    /// Committed changes; the first has the epoch after the founding's.
+    /// The committed changes. The first has the epoch that follows bootstrap.
     changes: Vec<Change>,
-    /// Up to which epoch each node acts, by its own word.
+    /// The last epoch that each node has reported as applied.
     configured: Vec<Epoch>,
-    /// Nodes that are being told something.
+    /// For each node, whether a notification is scheduled.
     telling: Vec<bool>,
     stage: Replacement,
-    /// What the cluster is to decide.
+    /// The changes to propose to the cluster's Raft log.
     wanted: Vec<Change>,
-    /// Whoever was to leave has been told so, or cannot.
+    /// Whether the planned removal of a member has been requested, or found impossible.
     has_dismissed: bool,
     mending: Option<Mending>,
 }
 
-/// How far the replacement has come.
+/// The stage of the replica replacement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Replacement {
     Waiting,
     Both {
         moving: Vec<(GroupId, PartitionId)>,
     },
-    /// Each key that moves, and the operation that reads it.
+    /// `reads` lists each moving key with the operation that reads it.
     Copying {
         moving: Vec<(GroupId, PartitionId)>,
         reads: Vec<(u32, u32)>,
@@ -96,16 +96,17 @@ impl Service {
         }
     }
 
-    /// Puts its first look on the agenda.
+    /// Schedules the service's first step.
     pub(crate) fn schedule(&self, cx: &mut Context) {
         if let Some(plan) = &self.plan {
             cx.at(plan.at, 0, Event::Serve);
         }
     }
 
-    /// Whether it wants nothing more, and every node that runs and may know acts under its last word.
+    /// Returns whether the service has no work left, and every running node that can know the latest epoch has applied
+    /// it.
     pub(crate) fn is_done(&self, hosts: &Hosts) -> bool {
-        // Where the cluster decides itself, nobody tells those who stay out.
+        // With a Raft log, nodes that are not members learn of no changes.
         let is_told = |node: usize| !self.is_decided_there() || hosts.is_member(node);
         let knows = |node: usize| !is_told(node) || hosts.epoch(node).is_none_or(|epoch| epoch >= self.cluster.epoch());
         let goes =
@@ -116,7 +117,7 @@ impl Service {
         self.stage == Replacement::Done && is_settled && is_mended && (0..hosts.len()).all(knows) && self.is_full(hosts)
     }
 
-    /// What it still waits for, in words.
+    /// Describes what the service is still waiting for, or returns `None` if it is done.
     pub(crate) fn unfinished(&self, hosts: &Hosts) -> Option<String> {
         let behind = (0..hosts.len()).filter(|&node| hosts.epoch(node).is_some_and(|at| at < self.cluster.epoch()));
         let behind: Vec<String> = behind.map(|node| format!("n{}", node + 1)).collect();
@@ -127,13 +128,17 @@ impl Service {
         });
         let open: Vec<String> = open.take(3).map(|(group, partition)| format!("{group} {partition}")).collect();
         let Self { stage, wanted, .. } = self;
-        let words = format!("replacement {stage:?}, wanted {wanted:?}, behind {behind:?}, open {open:?}");
+        let words = format!(
+            "replacement stage {stage:?}, pending changes {wanted:?}, lagging nodes {behind:?}, unsettled \
+             partitions {open:?}"
+        );
         (!self.is_done(hosts)).then_some(words)
     }
 
-    /// Somebody leaves, if that was drawn and enough others stay.
+    /// Removes a member, if the plan calls for it and enough other members remain.
     fn dismiss(&mut self, cx: &mut Context, hosts: &Hosts) {
-        // Whoever leaves votes no more: together with disks that are harmed later too few might be left to decide anything.
+        // A removed member no longer votes. Combined with later disk damage, that could leave too few voters to commit
+        // anything.
         let is_harm = |record: &FaultRecord| record.fault.kind().harms_disk();
         if cx.now < cx.plan.shape.phases.heal_at && cx.plan.faults.iter().any(is_harm) {
             return;
@@ -145,14 +150,14 @@ impl Service {
         let change = Change::Leave { node: NodeId(leaves), is_lost: hosts.is_out(leaves as usize - 1) };
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
         if self.cluster.rows_of(next, self.cluster.epoch(), &change).1.is_none() {
-            cx.mark("service: somebody is to leave");
+            cx.mark("service: a member is asked to leave");
             self.decide(cx, change);
         }
     }
 
-    /// Whether every copy counts that was lost and can be brought back, and nothing moves any more.
+    /// Returns whether every lost replica that can be rebuilt is in sync again, and no partition is still moving.
     fn is_full(&self, hosts: &Hosts) -> bool {
-        // Who has lost something of a partition for good takes nothing in, and can give nobody all of it.
+        // A node that has permanently lost part of a partition accepts no repairs, and cannot be a complete source.
         let waits = |home: &Home, homes: &[Home], range: RowRange| {
             let counts = |other: &&Home| other.node != home.node && other.counted;
             let is_whole = |home: &Home| !hosts.lacks(index(*home), range);
@@ -160,15 +165,15 @@ impl Service {
                 && hosts.is_member(index(*home))
                 && is_whole(home)
                 && homes.iter().filter(counts).all(is_whole)
-                // Of the registers some must be left in every majority; of a chain anybody.
+                // A register needs a source in every majority; a chain needs any one source.
                 && homes.iter().filter(counts).count()
                     >= if self.cluster.is_chain(range.group) { 1 } else { homes.len() - homes.len() / 2 }
         };
-        // Whoever leaves keeps something until the last of it has moved.
+        // A leaving member keeps data until its last partition has moved.
         let is_stuck = |at: &(GroupId, PartitionId)| {
             self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && self.is_hopeless(*at, hosts)
         };
-        // As many as may move at a time wait for copies that cannot be read: no other begins to.
+        // If all move slots are taken by moves with unreadable sources, no other move can start.
         let is_blocked = self.cluster.places().filter(is_stuck).count() >= usize::from(MOVES_MAX);
         let moves = |at: (GroupId, PartitionId)| {
             let replicas = self.cluster.replicas(at.0, at.1);
@@ -190,7 +195,7 @@ impl Service {
                 }
                 let homes: Vec<Home> = self.cluster.replicas(group, partition).old_homes().collect();
                 let range = RowRange::data(group, partition);
-                // Copies are brought back once a move has ended, and whoever cannot take one over never ends it.
+                // Replicas are rebuilt only after a move ends, and a move to a damaged target never ends.
                 let is_held_up =
                     self.cluster.replicas(group, partition).newcomers().any(|home| hosts.lacks(index(home), range));
                 (is_held_up || !homes.iter().any(|home| waits(home, &homes, range)))
@@ -198,7 +203,8 @@ impl Service {
             })
     }
 
-    /// Whether a home has found that it lost some of a copy, and all others are there to make up for it.
+    /// Returns whether a replica has detected data loss in a partition, and all other replicas are available to rebuild
+    /// it.
     fn is_to_be_given_up(&self, at: (GroupId, PartitionId), homes: &[Home], hosts: &Hosts) -> bool {
         let range = RowRange::data(at.0, at.1);
         let has_found = |home: &&Home| {
@@ -212,32 +218,34 @@ impl Service {
         hosts.elect() && !is_moving && homes.len() > 1 && others.all(is_sound)
     }
 
-    /// Whether the cluster decides on its changes itself, whoever wants them.
+    /// Returns whether changes are committed by the cluster itself rather than by this service.
     fn is_decided_there(&self) -> bool {
         self.plan.as_ref().is_none_or(|plan| plan.proposes)
     }
 
-    /// Whether the cluster decides itself, and this is its operator.
+    /// Returns whether the cluster has its own Raft log, with this service as its operator.
     fn proposes(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.proposes)
     }
 
-    /// The homes of a key that hold all of it, from 0.
+    /// Returns the replicas that hold all data of `key`, as zero-based node indexes.
     pub(crate) fn counted_homes(&self, key: &Key) -> Vec<usize> {
-        let place = self.cluster.place(key).expect("every key of a run lies in a keyspace");
+        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
         let replicas = self.cluster.replicas(place.group, place.partition);
         replicas.homes().filter(|home| !replicas.is_filled_later(home.node)).map(index).collect()
     }
 
-    /// Whether a key's partition waits for good for a home that cannot give what it had: while it moves nobody compares copies.
+    /// Returns whether the partition of `key` is still moving, which at the end of a run means that a source is
+    /// permanently damaged. Anti-entropy does not run during a move.
     pub(crate) fn moves(&self, key: &Key) -> bool {
-        let place = self.cluster.place(key).expect("every key of a run lies in a keyspace");
+        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
         self.cluster.replicas(place.group, place.partition).stage() == Stage::WriteBoth
     }
 
-    /// How many of a key's homes can answer; while it moves, on the side where there are fewer.
+    /// Returns the number of replicas of `key` that can answer. During a move, returns the smaller count of the two
+    /// replica sets.
     pub(crate) fn answering(&self, key: &Key, answers: impl Fn(usize) -> bool) -> usize {
-        let place = self.cluster.place(key).expect("every key of a run lies in a keyspace");
+        let place = self.cluster.place(key).expect("every key of a run belongs to a keyspace");
         let replicas = self.cluster.replicas(place.group, place.partition);
         let count = |homes: Vec<Home>| homes.into_iter().filter(|home| home.counted && answers(index(*home))).count();
         let old = count(replicas.old_homes().collect());
@@ -247,7 +255,7 @@ impl Service {
         }
     }
 
-    /// A node has told something that concerns the service.
+    /// Handles a node's output that concerns the service.
     pub(crate) fn told(&mut self, cx: &mut Context, said: Said) {
         match said {
             Said::AsksIn { node, incarnation } => self.admit(cx, node, incarnation),
@@ -258,26 +266,26 @@ impl Service {
                 }
             }
             Said::Started { node } => {
-                // What it was about to be told died with the process before.
+                // Any notification scheduled for the previous process is lost.
                 self.telling[node as usize] = false;
                 self.tell_later(cx, node as usize);
             }
-            Said::Answer { .. } | Said::Reset { .. } => unreachable!("clients hear that"),
+            Said::Answer { .. } | Said::Reset { .. } => unreachable!("these outputs are routed to the clients"),
         }
     }
 
-    /// Whoever asks is let in, each life once.
+    /// Admits a node that asks to join, once per incarnation.
     fn admit(&mut self, cx: &mut Context, node: NodeId, incarnation: Incarnation) {
         if self.plan.is_none() || self.cluster.was_admitted(node, incarnation) {
             return;
         }
-        cx.mark("service: a node was let in");
+        cx.mark("service: a node was admitted");
         let member = member(&cx.plan.shape.cluster, node.0 - 1);
         self.configured[node.0 as usize - 1] = ClusterState::FOUNDED;
         self.decide(cx, Change::Admit { member, address: String::new(), incarnation });
     }
 
-    /// Something is to change: at once, or when the cluster has decided so.
+    /// Commits a change immediately, or queues it for proposal if the cluster has its own Raft log.
     fn decide(&mut self, cx: &mut Context, change: Change) {
         match self.proposes() {
             true if self.wanted.contains(&change) => {}
@@ -286,23 +294,23 @@ impl Service {
         }
     }
 
-    /// The first node acts by something that the cluster has decided.
+    /// Adopts the state of the first node that applies a change committed by the cluster.
     fn decided(&mut self, cx: &mut Context, cluster: ClusterState) {
         let before = std::mem::replace(&mut self.cluster, cluster).epoch();
         self.place_keys(cx, before);
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
         let Self { wanted, cluster, .. } = self;
-        // None of these can be done twice.
+        // Drop the changes that no longer apply: none of them can be applied twice.
         wanted.retain(|change| cluster.rows_of(next, cluster.epoch(), change).1.is_none());
     }
 
-    /// How often something is to be decided that changes nothing, if it is now.
+    /// Returns the interval for proposing no-op changes, if they are currently enabled.
     fn chores(&self, cx: &Context) -> Option<u64> {
         let every = self.plan.as_ref().map_or(0, |plan| plan.chores);
         (every > 0 && cx.now < cx.plan.shape.phases.heal_at).then_some(every)
     }
 
-    /// Looks for a member to propose something to.
+    /// Picks a member to receive the next proposal.
     fn propose(&self, cx: &mut Context, hosts: &Hosts, every: u64) {
         let turn = (cx.now / every) as usize;
         if let Some(member) = hosts.coordinator(turn % hosts.len()) {
@@ -310,21 +318,21 @@ impl Service {
         }
     }
 
-    /// A change is decided: the oracles know at once, nodes when they are told.
+    /// Commits a change. The oracles learn of it immediately, and each node when it is notified.
     fn commit(&mut self, cx: &mut Context, change: Change) {
         let epoch = Epoch(self.cluster.epoch().0 + 1);
         let (rows, unfit) = self.cluster.rows_of(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
-        assert!(unfit.is_none(), "the service decides what fits: {unfit:?}");
+        assert!(unfit.is_none(), "the service must commit only valid changes: {unfit:?}");
         rows.into_iter().for_each(|row| self.cluster.learn(row));
         self.changes.push(change);
         self.place_keys(cx, Epoch(epoch.0 - 1));
         (0..self.telling.len()).for_each(|node| self.tell_later(cx, node));
     }
 
-    /// The oracles learn whose homes have changed since.
+    /// Reports to the oracles each key whose replica set has changed after epoch `since`.
     fn place_keys(&self, cx: &mut Context, since: Epoch) {
         for key in 0..cx.keys.len() {
-            let place = self.cluster.place(&cx.keys[key].key).expect("every key of a run lies in a keyspace");
+            let place = self.cluster.place(&cx.keys[key].key).expect("every key of a run belongs to a keyspace");
             let config = self.cluster.partition_config(place.group, place.partition);
             if config.epoch > since && config.epoch > ClusterState::FOUNDED {
                 let numbers = |homes: Vec<Home>| homes.into_iter().map(|home| index(home) as u32).collect();
@@ -334,9 +342,9 @@ impl Service {
         }
     }
 
-    /// The last epoch that a node may be told of now.
+    /// Returns the latest epoch that `node` may be notified of now.
     fn last_for(&self, node: usize, hosts: &Hosts) -> Epoch {
-        // Who is back has to know who the members are before it counts again.
+        // Delay only full members: a returning node must learn the membership before it can serve again.
         let is_late = self.plan.as_ref().is_some_and(|plan| plan.late.contains(&NodeId(node as u32 + 1)));
         let is_late = is_late && hosts.is_member(node);
         let moves = self.changes.iter().position(|change| matches!(change, Change::Partitions(_)));
@@ -353,7 +361,8 @@ impl Service {
         }
     }
 
-    /// The messenger reaches a node: the next change that it does not act under yet, if it listens.
+    /// Returns the input that notifies `node` of the next change it has not applied, or that proposes a change to it.
+    /// Returns `None` if there is nothing to send or the node cannot receive it.
     pub(crate) fn tell(&mut self, cx: &mut Context, hosts: &Hosts, node: usize) -> Option<Input> {
         if self.proposes() {
             hosts.all[node].running()?;
@@ -361,7 +370,7 @@ impl Service {
             return Some(Input::Propose { change: self.wanted.first().cloned().or(chore)? });
         }
         self.telling[node] = false;
-        // One that is down, or that nobody may tell anything, is told when it starts.
+        // A node that is down or has no cluster state is notified when it next starts.
         let epoch = hosts.epoch(node).filter(|epoch| *epoch < self.last_for(node, hosts))?;
         self.telling[node] = true;
         cx.at(cx.now + TELLS_AGAIN, node, Event::Tell { node: node as u32 });
@@ -370,13 +379,13 @@ impl Service {
         Some(Input::Committed { epoch: next, change })
     }
 
-    /// Looks whether the replacement can go on.
+    /// Runs one step of the service, and advances the replacement if possible.
     pub(crate) fn serve(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &mut Hosts) {
         if let Some(mending) = &mut self.mending {
             mending.look(cx, hosts, &self.cluster);
         }
         if self.proposes() {
-            // Nodes may ask to be let in until the end.
+            // Keep stepping, because nodes may ask to join until the end of the run.
             let chores = self.chores(cx);
             let waits = self.stage == Replacement::Done || !self.wanted.is_empty();
             let again = chores.unwrap_or(if waits { PROPOSES_EVERY } else { LOOKS_EVERY });
@@ -393,7 +402,7 @@ impl Service {
         }
         match std::mem::replace(&mut self.stage, Replacement::Done) {
             Replacement::Waiting => self.begin(cx, hosts),
-            // The new homes ask for what they lack, and say when they have it.
+            // The new replicas fetch their data and report completion themselves.
             Replacement::Both { moving } if self.proposes() => {
                 let is_open = |at: &(GroupId, PartitionId)| {
                     self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && !self.is_hopeless(*at, hosts)
@@ -420,14 +429,14 @@ impl Service {
             Replacement::Done => return,
         }
         if self.stage == Replacement::Done {
-            // Whoever was to learn of it late learns of it now.
+            // Nodes whose notification was held back are notified now.
             (0..self.telling.len()).for_each(|node| self.tell_later(cx, node));
         } else if !self.proposes() {
             cx.at(cx.now + LOOKS_EVERY, 0, Event::Serve);
         }
     }
 
-    /// One home of every partition that has somebody to go to begins to move.
+    /// Starts moving one replica of every partition that has a possible target.
     fn begin(&mut self, cx: &mut Context, hosts: &Hosts) {
         let joined = (0..hosts.len()).filter(|&node| hosts.all[node].is_created);
         let all_in = joined.into_iter().all(|node| self.cluster.names(NodeId(node as u32 + 1)));
@@ -444,12 +453,12 @@ impl Service {
                 let old = self.cluster.partition_config(group, partition).old;
                 let free: Vec<NodeId> =
                     members.iter().copied().filter(|node| replicas.home(*node).is_none() && sound(node)).collect();
-                // The leader may be moving it already, and a wish that cannot be met would hold up all behind it.
+                // The leader may already be moving the partition, and an invalid proposal would block all later ones.
                 let moves = replicas.stage() != Stage::Settled;
                 if free.is_empty() || moves || self.is_hopeless((group, partition), hosts) {
                     continue;
                 }
-                // Which one goes and who comes follows from the partition, as any choice would do.
+                // Derive the outgoing and incoming replicas from the partition number; any choice would do.
                 let mut homes: Vec<NodeId> = old.iter().map(|home| home.node).collect();
                 let at = usize::from(partition.0);
                 let goes = at % homes.len();
@@ -461,13 +470,14 @@ impl Service {
             self.stage = Replacement::Done;
             return;
         }
-        cx.mark("service: a home of every partition begins to move");
+        cx.mark("service: one replica of every partition starts to move");
         let moving = steps.iter().map(|step| (step.group, step.partition)).collect();
         self.stage = Replacement::Both { moving };
         self.decide(cx, Change::Partitions(steps));
     }
 
-    /// Whether a quorum of the old homes and one of the new ones act under the epoch of a move, or it cannot go on anyway.
+    /// Returns whether quorums of both the old and the new replicas have applied the epoch of a move, or the move
+    /// cannot complete anyway.
     fn quorums_act(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
         let since = self.cluster.partition_epoch(group, partition);
         let config = self.cluster.partition_config(group, partition);
@@ -477,13 +487,14 @@ impl Service {
         both || self.is_hopeless((group, partition), hosts)
     }
 
-    /// A home of a partition is out for good, or its copy does not count or is damaged: no move can be completed.
+    /// Returns whether no move of a partition can complete, because a replica is permanently unavailable, out of sync
+    /// or damaged.
     fn is_hopeless(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
         let lacks = |home| hosts.lacks(index(home), RowRange::data(group, partition));
         self.cluster.replicas(group, partition).homes().any(|home| !home.counted || lacks(home))
     }
 
-    /// Every key that moves is read once, so that what any home of both sets holds is on all of them.
+    /// Starts one read of every moving key, so that all replicas of both sets get every version that any of them holds.
     fn copy(
         &self,
         cx: &mut Context,
@@ -492,14 +503,14 @@ impl Service {
         moving: &[(GroupId, PartitionId)],
     ) -> Vec<(u32, u32)> {
         let moves = |key: &u32| {
-            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key lies in a keyspace");
+            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
             moving.contains(&(place.group, place.partition))
         };
         let keys: Vec<u32> = (0..cx.keys.len() as u32).filter(moves).collect();
         keys.into_iter().map(|key| (key, read(cx, clients, hosts, key, 0))).collect()
     }
 
-    /// Reads that failed are repeated; when all is copied, the new homes are the homes.
+    /// Retries failed reads. Once all keys are copied, switches to the new replicas.
     fn complete(
         &mut self,
         cx: &mut Context,
@@ -510,7 +521,7 @@ impl Service {
     ) {
         let mut waits = false;
         for (key, op) in &mut reads {
-            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key lies in a keyspace");
+            let place = self.cluster.place(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
             if self.is_hopeless((place.group, place.partition), hosts) {
                 continue;
             }
@@ -537,13 +548,13 @@ impl Service {
         }
         cx.mark("service: a replacement is complete");
         if steps.iter().any(|change| change.step == Step::Abort) {
-            cx.mark("service: a move was given up");
+            cx.mark("service: a move was aborted");
         }
         self.decide(cx, Change::Partitions(steps));
     }
 }
 
-/// A read that writes back what it finds: of eventual keys at ALL of both sets, of a register at the joint quorum.
+/// Starts a read that writes back what it finds: at ALL of both replica sets, or for a register at the joint quorum.
 fn read(cx: &mut Context, clients: &mut Clients, hosts: &Hosts, key: u32, attempt: usize) -> u32 {
     let level = if cx.keys[key as usize].register { Level::Keyspace } else { Level::All };
     let via = hosts.coordinator(key as usize + attempt).unwrap_or(NodeId(1));

@@ -1,4 +1,4 @@
-//! One input of one node: what it does to the node, and how its effects are carried out.
+//! One step of one node: hands it an input, reports to the oracles, and carries out its effects.
 
 use super::context::{Context, Said};
 use super::event::Heard;
@@ -32,7 +32,7 @@ use std::collections::VecDeque;
 type Ended = VecDeque<(StoreToken, StoreOutcome)>;
 
 impl Hosts {
-    /// Hands an input to a node, carries out what follows, and hands it the reads that end at once.
+    /// Hands an input to a node and carries out its effects, including the results of reads that complete immediately.
     pub(crate) fn feed(&mut self, cx: &mut Context, node: usize, input: Input) {
         let mut ended = Ended::new();
         let mut lives = self.turn(cx, node, input, &mut ended);
@@ -47,14 +47,14 @@ impl Hosts {
         self.note_reached(cx, node);
     }
 
-    /// One input. False if the node died of it, or the run is over.
+    /// Handles one input. Returns `false` if the node crashed during it, or a property was violated.
     fn turn(&mut self, cx: &mut Context, node: usize, input: Input, ended: &mut Ended) -> bool {
         let mut effects = std::mem::take(&mut self.effects);
         let read = self.all[node].clock.read(cx.now);
         let told_of_epochs = tells_of_epochs(&input);
         let (compared, beat) = (sums_told(&input), beat_told(&input));
         let told_at = match &input {
-            // Somebody who has left is told so, and heard no more.
+            // Messages from a node that has left are refused, so their clock is not adopted.
             Input::Message { from, message } if !is_about_identity(message) && self.knows(node, *from) => {
                 Some(message.clock)
             }
@@ -98,7 +98,9 @@ impl Hosts {
     }
 
     fn handle(&mut self, node: usize, read: Now, input: Input, effects: &mut Effects) {
-        let Process::Up(running) = &mut self.all[node].process else { unreachable!("only a running node is fed") };
+        let Process::Up(running) = &mut self.all[node].process else {
+            unreachable!("only a running node receives inputs")
+        };
         match &mut self.recording {
             Some((recorded, trace)) if *recorded == node => {
                 let trace = trace.get_or_insert_with(|| NodeTrace::new(&running.node, ""));
@@ -116,20 +118,20 @@ impl Hosts {
         }
     }
 
-    /// Whether another node is a member, as far as this one knows.
+    /// Returns whether `other` is a member in the view of `node`.
     fn knows(&self, node: usize, other: NodeId) -> bool {
         let cluster = self.all[node].cluster();
         cluster.is_some_and(|cluster| cluster.names(other))
     }
 
-    /// Whether a node keeps a key, as far as it knows.
+    /// Returns whether `node` is a replica of the key in its own view.
     fn is_home(&self, node: usize, facts: &KeyFacts) -> bool {
         let host = &self.all[node];
         let cluster = host.cluster();
         cluster.is_some_and(|cluster| cluster.replicas(facts.place.0, facts.place.1).home(host.id).is_some())
     }
 
-    /// The cheap looks after each input.
+    /// Runs the cheap checks that follow every input.
     fn watch(&mut self, cx: &mut Context, node: usize, read: Now) {
         let Some(running) = self.all[node].running() else { return };
         let (clock, standing) = (running.node.clock(), running.node.standing());
@@ -181,16 +183,16 @@ impl Hosts {
         cx.tell(|keys| {
             let name = |key: usize| keys[key].name.clone();
             let words = match (&op, read) {
-                (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its own rows".to_owned(),
+                (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
                     let words = |(key, written): &(u32, Written)| match written {
                         Written::Joined(summary) => format!("merges {} {}", name(*key as usize), summary.newest()),
-                        Written::Minted(version) => format!("mints {} {version}", name(*key as usize)),
+                        Written::Minted(version) => format!("assigns a dot for {} {version}", name(*key as usize)),
                         Written::Kept(summary) => {
-                            format!("keeps {} {} for homes", name(*key as usize), summary.newest())
+                            format!("stores a hint for {} {}", name(*key as usize), summary.newest())
                         }
-                        Written::Dropped => format!("keeps {} no more", name(*key as usize)),
-                        Written::Vacated => format!("gives up what it holds of {}", name(*key as usize)),
+                        Written::Dropped => format!("deletes its hint for {}", name(*key as usize)),
+                        Written::Vacated => format!("drops its replica of {}", name(*key as usize)),
                     };
                     writes.iter().map(words).collect::<Vec<_>>().join(", ")
                 }
@@ -206,8 +208,8 @@ impl Hosts {
                 running.keys_waiting.push_back(keys);
                 cx.see(Seen::Logged { node, writes });
             }
-            // What ends before any batch was written is in the log's memory all the same, and nowhere else; but for what
-            // changes nothing.
+            // An operation that completes before any batch is written is still only in the WAL's memory, unless it
+            // changed nothing.
             Some(StoreOutcome::Applied { done, .. }) => {
                 let is_idle = |done: &Done| matches!(done, Done::Merged { old, new } if old == new);
                 if !done.iter().all(is_idle) {
@@ -244,7 +246,7 @@ impl Hosts {
                 cx.see(Seen::Leads { node, generation: self.all[node].generation, term });
             }
             Notice::Clock(notice) => clock_notice(cx, &notice),
-            // Marks tell of them.
+            // Coverage points report these.
             Notice::Hints(_) | Notice::Membership(MembershipNotice::Suspected { .. }) => {}
             Notice::Membership(
                 found @ (MembershipNotice::Down { node: peer } | MembershipNotice::Alive { node: peer }),
@@ -254,7 +256,11 @@ impl Hosts {
             }
             Notice::Chain(ChainNotice::Begun { .. }) => {}
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
-                let words = if is_met { "gives it the place" } else { "finds another value, at the place" };
+                let words = if is_met {
+                    "orders the update at the position"
+                } else {
+                    "finds a different value at the position"
+                };
                 cx.tell(|_| Deed::by(node, format!("{words} of {version}, {key:?}")));
             }
             Notice::Chain(ChainNotice::Committed { of, up_to }) => self.committed(cx, node, of, up_to),
@@ -263,7 +269,7 @@ impl Hosts {
             }
             Notice::Repair(notice) => self.compared(cx, node, notice),
             Notice::ClockRefused { .. } => {
-                cx.mark("notice: a clock was refused");
+                cx.mark("notice: a peer's clock was rejected");
                 cx.mattered(FaultKind::ClockSkew);
             }
         }
@@ -275,14 +281,14 @@ impl Hosts {
                 let op = cx.oracles.op_of_call(call.sequence as usize);
                 cx.tell(|_| {
                     let request = Some(format!("{request:?}"));
-                    Deed { request, op, ..Deed::by(node, "takes it up".to_owned()) }
+                    Deed { request, op, ..Deed::by(node, "starts coordinating the request".to_owned()) }
                 });
                 cx.see(Seen::Taken { node, call: call.sequence as usize, counter: request.counter });
             }
-            // The request that it joined stands for its operation already.
+            // The call joined an existing request, which already represents its operation.
             CoordinatorNotice::Joined { .. } => {}
             CoordinatorNotice::RepairedInBackground => {
-                cx.mark_by(self.all[node].role(), "notice: a laggard is repaired in the background");
+                cx.mark_by(self.all[node].role(), "notice: a lagging replica is repaired in the background");
             }
             CoordinatorNotice::Forwarded { request, once } => {
                 let generation = self.all[node].generation;
@@ -313,7 +319,7 @@ impl Hosts {
         match *notice {
             ConfigurationNotice::Configured { epoch } => {
                 let cluster = self.all[node].cluster();
-                let cluster = cluster.expect("it has just changed").settled();
+                let cluster = cluster.expect("a node that applied a change has a cluster state").settled();
                 cx.see(Seen::Configured { node, cluster: &cluster });
                 if let Some(last) = self.all[node].running().and_then(|running| running.node.last_entry()) {
                     cx.see(Seen::LogEnds { node, read: cluster.last_read(), last });
@@ -321,7 +327,8 @@ impl Hosts {
                 self.serves(cx, node, &cluster);
                 cx.said.push(Said::Configured { node: node as u32, epoch, cluster });
             }
-            // What a peer tells is ahead of the changes that this node has read: the service counts on those.
+            // Information from peers runs ahead of the changes that this node has applied, and the service relies only
+            // on those.
             ConfigurationNotice::Learned { .. }
             | ConfigurationNotice::Member { .. }
             | ConfigurationNotice::Gap { .. }
@@ -329,16 +336,16 @@ impl Hosts {
         }
     }
 
-    /// A node counts from now on, be it on a disk that was put back.
+    /// Handles a node becoming a full member, and checks whether it did so on a rolled-back disk.
     fn counts(&mut self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running() else { return };
         let (Some(sender), Some(cluster)) = (running.node.sender(), running.node.cluster()) else { return };
-        // Whoever has left is not asked, whatever it remembers.
+        // Members that have left are not consulted, whatever they remember.
         let has_left = |id: &u32| cluster.member_row(NodeId(*id)).is_some_and(|row| !row.is_member());
         let members = self.all.len() - (1..=self.all.len() as u32).filter(has_left).count();
         let counted = self.witnesses.as_mut().and_then(|witnesses| witnesses.counts(node, sender.incarnation));
         if let Some((vouchers, told)) = counted {
-            // Nor is a member of which neither it nor any of those who accepted it has heard.
+            // Nor is a member that is unknown both to this node and to all peers that accepted it.
             let members = if cluster.epoch() >= told { members.min(cluster.members_len()) } else { members };
             if 2 * (vouchers + 1) > members {
                 cx.deceived(node);
@@ -348,7 +355,7 @@ impl Hosts {
         }
     }
 
-    /// Which lives of some nodes count.
+    /// Returns each of these nodes with the incarnation whose replies count.
     fn lives(&self, homes: &[NodeId]) -> Vec<Actor> {
         let life = |&node: &NodeId| Actor { node, incarnation: self.all[node.0 as usize - 1].incarnation };
         homes.iter().map(life).collect()
@@ -380,7 +387,7 @@ impl Hosts {
     }
 }
 
-/// When a heartbeat of the configuration log was sent, by its leader's clock.
+/// If `input` is a Raft heartbeat, returns its send time on the leader's clock.
 fn beat_told(input: &Input) -> Option<Instant> {
     let Input::Message { message, .. } = input else { return None };
     let Body::ConfigLog(ConfigLogMessage::Heartbeat { sent, .. }) = message.body else { return None };
@@ -391,7 +398,7 @@ fn is_about_identity(message: &Message) -> bool {
     matches!(message.body, Body::Identity(_))
 }
 
-/// Whether a node does something, and does not just say who it is or that it knows nobody.
+/// Returns whether an effect is real work, rather than a notice or part of the identity handshake.
 fn is_deed(effect: &Effect) -> bool {
     match effect {
         Effect::Send { message, .. } => !is_about_identity(message),
@@ -400,7 +407,7 @@ fn is_deed(effect: &Effect) -> bool {
     }
 }
 
-/// The key that a step writes, and what comes: for those who watch keys.
+/// Returns the key that a step writes and the effect on it, for the oracles.
 fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, Written)> {
     let (Step::Merge { row, .. } | Step::Mint { row, .. }) = step else { return None };
     if row.range.kind != RowKind::Data {
@@ -417,7 +424,7 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, Written)> {
         }
         Step::Merge { record, .. } => {
             match record {
-                // What is left of a value that has ended is no other content.
+                // The tombstone of an expired value does not count as different content.
                 Record::Stamped(Stamped { content: Content::Tombstone, expiry: Some(_), .. }) => {}
                 Record::Stamped(Stamped { version, content, expiry: _ }) => {
                     cx.see(Seen::Merges { key, version: *version, content: content_hash(content) });
@@ -442,7 +449,7 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, Written)> {
     Some((key as u32, written))
 }
 
-/// What a step does to what a node keeps in the place of homes.
+/// Returns the effects of a step on hints and on dropped partitions.
 fn kept_keys(cx: &Context, step: &Step) -> Vec<(u32, Written)> {
     match step {
         Step::Merge { row, record } if row.range.kind == RowKind::Hint => {
@@ -455,7 +462,7 @@ fn kept_keys(cx: &Context, step: &Step) -> Vec<(u32, Written)> {
             let lies_there = |key: &usize| cx.keys[*key].place == (range.group, range.partition);
             (0..cx.keys.len()).filter(lies_there).map(|key| (key as u32, Written::Dropped)).collect()
         }
-        // It keeps the partition no more.
+        // The node is no longer a replica of the partition.
         Step::DeleteRange { range, .. } if range.kind == RowKind::Data => {
             let lies_there = |key: &usize| cx.keys[*key].place == (range.group, range.partition);
             (0..cx.keys.len()).filter(lies_there).map(|key| (key as u32, Written::Vacated)).collect()
@@ -464,7 +471,7 @@ fn kept_keys(cx: &Context, step: &Step) -> Vec<(u32, Written)> {
     }
 }
 
-/// The keys that a node gives up since it cannot read them.
+/// Returns the keys that a node writes off because it cannot read them.
 fn lost_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, Written)> {
     let Step::WriteOff(off) = step else { return Vec::new() };
     let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].place));
@@ -479,12 +486,12 @@ fn identity_notice(cx: &mut Context, node: usize, notice: IdentityNotice) {
     match notice {
         IdentityNotice::Ready => cx.mark("notice: ready"),
         IdentityNotice::AsksIn { node, incarnation } => {
-            cx.mark("notice: a node asks to be let in");
+            cx.mark("notice: a node asks to join");
             cx.said.push(Said::AsksIn { node, incarnation });
         }
         IdentityNotice::PeerRefused { .. } => cx.mark("notice: a peer was refused"),
         IdentityNotice::Blank(reason) => {
-            cx.mark("notice: blank");
+            cx.mark("notice: a node is fenced");
             cx.see(Seen::StaysOut { node, reason });
         }
     }
@@ -496,7 +503,7 @@ fn clock_notice(cx: &mut Context, notice: &ClockNotice) {
     }
 }
 
-/// A node answers a call.
+/// Handles a node's reply to a call.
 fn reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
     let number = call.sequence as usize;
     let op = cx.oracles.op_of_call(number);

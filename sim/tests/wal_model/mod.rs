@@ -1,8 +1,9 @@
-//! A model of the write-ahead log, to be run beside the real one over any disk.
+//! Reference model of the write-ahead log, run in lockstep with the real log on any disk implementation.
 //!
-//! The model knows two things: which record may stand at each position, and how far the log has said "durable". After
-//! every opening the survivors must be exactly the model's records, from the applied position to some end that is not
-//! below the acknowledged one. What is refused, cut, or was never sealed must never come back.
+//! The model tracks which record may be at each position, and the highest position that the log has acknowledged as
+//! durable. After every recovery, the recovered records must equal the model's records from the applied position up to
+//! some position at or above the acknowledged one. Records that were rejected, truncated or never sealed must never
+//! reappear.
 
 #![allow(dead_code, unreachable_pub, reason = "shared by several test binaries, each of which uses a part")]
 
@@ -15,19 +16,19 @@ use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, OpenError, Options, Prepare, Prepared, Recovered, SegmentId,
 };
 
-/// A disk on which the model can play.
+/// A disk that supports the faults the model injects.
 pub trait TestDisk: Disk {
-    /// The process dies and starts again; what was written is still in the page cache.
+    /// Simulates a process restart. Unsynced writes remain in the page cache.
     fn kill(&mut self);
-    /// The power fails.
+    /// Simulates a power failure.
     fn crash(&mut self, seed: u64);
-    /// No more segments, or as many as before.
+    /// Makes segment creation fail for lack of space, or restores the original capacity.
     fn set_full(&mut self, full: bool);
-    /// The next operation of some kind fails; `choice` says which and how.
+    /// Makes the next operation of some kind fail. `choice` selects the kind and the failure mode.
     fn arm(&mut self, choice: u64);
 }
 
-/// One thing that happens.
+/// One step of a test script.
 #[derive(Clone, Debug)]
 pub enum Step {
     Append {
@@ -50,14 +51,14 @@ pub enum Step {
     Crash {
         seed: u64,
     },
-    /// The power fails, and again after this many changes that recovery makes to the disk.
+    /// A power failure, followed by a second one after recovery has made `changes` modifications to the disk.
     CrashTwice {
         seed: u64,
         changes: u32,
     },
 }
 
-/// Steps in proportions that reach every state often.
+/// Generates test scripts, with step weights chosen to reach every state often.
 pub fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         12 => (0..9_u32, 0..4_u8, 0..900_usize).prop_map(|(label, letter, bytes)| Step::Append { label, letter, bytes }),
@@ -77,7 +78,7 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..120)
 }
 
-/// Segments of a few batches, batches of a few sectors.
+/// Returns options for segments of a few batches and batches of a few sectors.
 pub fn small_options(salt: u64) -> Options {
     Options {
         segment_bytes: 4_096,
@@ -91,10 +92,10 @@ pub fn small_options(salt: u64) -> Options {
     }
 }
 
-/// What a step produced.
+/// The label and bytes of an appended record.
 type Content = (u32, Bytes);
 
-/// The log, its disk, and what the model knows of them.
+/// The log under test, its disk, and the model's expected state.
 #[derive(Clone)]
 pub struct World<D> {
     pub disk: D,
@@ -105,7 +106,7 @@ pub struct World<D> {
     preparing: Option<Prepare>,
     records: BTreeMap<u64, Content>,
     acknowledged: LogPosition,
-    /// No record above this has left the memory of the log.
+    /// Records above this position exist only in the log's memory.
     sealed: LogPosition,
     applied: LogPosition,
     openings: u64,
@@ -114,9 +115,10 @@ pub struct World<D> {
 impl<D: TestDisk> World<D> {
     pub fn new(mut disk: D) -> Self {
         let options = small_options(1);
-        let (log, recovered) =
-            Log::open(&mut disk, options.clone(), LogPosition::ZERO, &mut |_| panic!("an empty disk"))
-                .expect("an empty disk is an empty log");
+        let (log, recovered) = Log::open(&mut disk, options.clone(), LogPosition::ZERO, &mut |_| {
+            panic!("an empty disk has no record to replay")
+        })
+        .expect("an empty disk opens as an empty log");
         assert_eq!((recovered.last, recovered.cut), (LogPosition::ZERO, None));
         Self {
             disk,
@@ -176,7 +178,7 @@ impl<D: TestDisk> World<D> {
         if self.log.is_stopped() {
             return;
         }
-        // Few letters, so that what comes back from an earlier life may well have the same bytes.
+        // Use few distinct fill bytes, so that stale data from before a restart often equals the new data.
         let content = Bytes::from(vec![b'a' + letter; bytes]);
         let position = self.log.append(label, &[content.slice(..bytes / 3), content.slice(bytes / 3..)]);
         self.records.insert(position.0, (label, content));
@@ -184,7 +186,7 @@ impl<D: TestDisk> World<D> {
 
     fn seal(&mut self, seal: impl Fn(&mut Log) -> Option<Batch>) {
         if let Some(batch) = seal(&mut self.log) {
-            assert!(self.batch.is_none(), "one batch in flight");
+            assert!(self.batch.is_none(), "at most one batch is in flight");
             assert!(batch.bytes() <= self.options.batch_bytes_max && batch.records() <= self.options.batch_records_max);
             self.sealed = batch.last();
             self.batch = Some(batch);
@@ -196,7 +198,7 @@ impl<D: TestDisk> World<D> {
         let Some(batch) = self.batch.as_ref().filter(|_| !self.written) else { return };
         match batch.write(&mut self.disk) {
             Ok(()) => self.written = true,
-            // The same bytes go to the same place again, at another step.
+            // A later step retries the same write at the same offset.
             Err(DiskError::Full) if !batch.makes_segment() => {}
             Err(error) => self.ended(Err(error)),
         }
@@ -209,7 +211,7 @@ impl<D: TestDisk> World<D> {
     }
 
     fn ended(&mut self, result: Result<(), DiskError>) {
-        let batch = self.batch.take().expect("somebody sealed it");
+        let batch = self.batch.take().expect("a sealed batch is in flight");
         match self.log.committed(batch.id(), result) {
             Committed::Synced(position) => {
                 assert_eq!(position, batch.last());
@@ -256,7 +258,7 @@ impl<D: TestDisk> World<D> {
         }
     }
 
-    /// Recovery that is interrupted by a disk that stops answering.
+    /// Runs a recovery that is interrupted by a disk failure after `changes` modifications.
     pub fn open_and_die(&mut self, changes: u32) {
         let mut dying = Dying { disk: &mut self.disk, changes };
         let mut options = self.options.clone();
@@ -281,7 +283,7 @@ impl<D: TestDisk> World<D> {
             });
             match opened {
                 Ok((log, recovered)) => break (log, recovered, found),
-                // A fault was armed for one of recovery's operations. The node tries again.
+                // An armed fault hit one of recovery's operations. Restart and retry, as a node would.
                 Err(OpenError::Disk(_)) => self.disk.kill(),
                 Err(error @ (OpenError::Format { .. } | OpenError::Mixed { .. } | OpenError::Options(_))) => {
                     panic!("{error}")
@@ -289,10 +291,14 @@ impl<D: TestDisk> World<D> {
             }
         };
         log.check_invariants();
-        assert_eq!(recovered.lost, [], "nothing has rotted");
+        assert_eq!(recovered.lost, [], "no corruption was injected, so no loss may be reported");
         assert_eq!(recovered.records, found.len() as u64);
-        assert!(recovered.last >= self.acknowledged, "{recovered:?} lost what {} acknowledged", self.acknowledged);
-        assert!(recovered.last <= self.sealed, "{recovered:?} knows what was never sealed");
+        assert!(
+            recovered.last >= self.acknowledged,
+            "{recovered:?} ends before the acknowledged position {}",
+            self.acknowledged
+        );
+        assert!(recovered.last <= self.sealed, "{recovered:?} contains records that were never sealed");
         self.forget_above(recovered.last);
         let expected = self.records.split_off(&(self.applied.0 + 1));
         assert_eq!(found, expected);
@@ -304,7 +310,7 @@ impl<D: TestDisk> World<D> {
         recovered
     }
 
-    /// A log that came through all this still takes a record and keeps it.
+    /// Checks that the log still accepts a record and keeps it across a crash.
     fn still_works(&mut self) {
         self.disk.set_full(false);
         for segment in self.log.release(self.acknowledged) {
@@ -326,7 +332,7 @@ impl<D: TestDisk> World<D> {
     }
 }
 
-/// A disk that answers nothing more after some changes.
+/// A disk wrapper whose modifications all fail after the first `changes`.
 struct Dying<'disk, D> {
     disk: &'disk mut D,
     changes: u32,

@@ -1,4 +1,4 @@
-//! From the bytes of a file to text: packed files, archives, and other encodings than UTF-8.
+//! Decodes an input file to text: decompresses it, extracts archives, and converts UTF-16 to UTF-8.
 
 use std::io::{self, Cursor, Read};
 
@@ -7,19 +7,19 @@ use flate2::read::{DeflateDecoder, MultiGzDecoder};
 use super::limits::Room;
 use super::{EndedBy, RECOGNISED_BYTES, ReadError, folder, jepsen_store, read_whole};
 
-/// A file in a file in a file: more is no history.
+/// Maximum number of nested compression and archive layers.
 const LAYERS_MAX: usize = 4;
 
 type Input<'a> = Box<dyn Read + 'a>;
 
-/// The first bytes of an input.
+/// Reads the prefix of an input that is used for format detection.
 pub(crate) fn peek(input: &mut Input<'_>) -> Result<Vec<u8>, ReadError> {
     let mut begin = Vec::new();
     input.by_ref().take(RECOGNISED_BYTES as u64).read_to_end(&mut begin)?;
     Ok(begin)
 }
 
-/// The text behind an input. What it was packed in is said.
+/// Removes all compression and archive layers from `input`, and adds a note for each.
 pub(crate) fn unpacked<'a>(
     mut input: Input<'a>,
     notes: &mut Vec<String>,
@@ -34,14 +34,15 @@ pub(crate) fn unpacked<'a>(
             Form::Gzip => Box::new(Unpacking { packed: MultiGzDecoder::new(whole), form: "gzip" }),
             Form::Zstd => {
                 let decoder = ruzstd::decoding::StreamingDecoder::new(whole);
-                let decoder = decoder.map_err(|error| ReadError::at(0, format!("not read as zstd: {error}")))?;
+                let decoder =
+                    decoder.map_err(|error| ReadError::at(0, format!("cannot read the input as zstd: {error}")))?;
                 Box::new(Unpacking { packed: decoder, form: "zstd" })
             }
             Form::Zip | Form::Tar => {
                 let (mut whole, mut bytes) = (whole, Vec::new());
                 bytes.append(&mut read_whole(&mut whole, room)?);
                 let (name, content) = if let Form::Zip = form { from_zip(&bytes, room)? } else { from_tar(&bytes)? };
-                notes.push(format!("{name} of the archive"));
+                notes.push(format!("read {name} from the archive"));
                 Box::new(Cursor::new(content))
             }
             Form::Utf16 { little } => {
@@ -51,7 +52,7 @@ pub(crate) fn unpacked<'a>(
                 return Ok(Box::new(Cursor::new(from_utf16(&bytes, little)?)));
             }
             Form::Other(name) => {
-                return Err(ReadError::at(0, format!("the file is packed as {name}: unpack it first")));
+                return Err(ReadError::at(0, format!("the {name} format is not supported; unpack the file first")));
             }
             Form::Store => {
                 let mut whole = whole;
@@ -63,7 +64,7 @@ pub(crate) fn unpacked<'a>(
             notes.push("unpacked".to_string());
         }
     }
-    Err(ReadError::at(0, format!("packed more than {LAYERS_MAX} times")))
+    Err(ReadError::at(0, format!("the input has more than {LAYERS_MAX} layers of compression or archiving")))
 }
 
 enum Form {
@@ -74,7 +75,7 @@ enum Form {
     Utf16 {
         little: bool,
     },
-    /// A whole test of Jepsen's.
+    /// Jepsen's binary store of a whole test.
     Store,
     Other(&'static str),
 }
@@ -96,7 +97,7 @@ impl Form {
             [b'P', b'K', 3 | 5, 4 | 6, ..] => Form::Zip,
             [0xff, 0xfe, ..] => Form::Utf16 { little: true },
             [0xfe, 0xff, ..] => Form::Utf16 { little: false },
-            // Without a mark: the first characters of every form are one byte wide.
+            // Without a byte order mark, rely on every format starting with ASCII characters.
             [first, 0, second, 0, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: true },
             [0, first, 0, second, ..] if is_text(*first) && is_text(*second) => Form::Utf16 { little: false },
             _ if jepsen_store::is_store(begin) => Form::Store,
@@ -106,7 +107,7 @@ impl Form {
     }
 }
 
-/// What goes wrong in unpacking is the file's fault, not the disk's.
+/// Wraps a decompressor and reports its errors as invalid data, not as I/O failures.
 struct Unpacking<R> {
     packed: R,
     form: &'static str,
@@ -129,14 +130,18 @@ fn from_utf16(bytes: &[u8], little: bool) -> Result<Vec<u8>, ReadError> {
     let mut line = 1;
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
-        let character = character.map_err(|_| ReadError::at(line, "half a character of UTF-16"))?;
+        let character = character.map_err(|_| ReadError::at(line, "invalid UTF-16: unpaired surrogate"))?;
         line += u64::from(character == '\n');
         text.push(character);
     }
-    if rest.is_empty() { Ok(text.into_bytes()) } else { Err(ReadError::at(line, "UTF-16 ends within a character")) }
+    if rest.is_empty() {
+        Ok(text.into_bytes())
+    } else {
+        Err(ReadError::at(line, "the UTF-16 input ends in the middle of a character"))
+    }
 }
 
-/// The history of a tar archive, and its name there.
+/// Returns the name and contents of the history file in a tar archive.
 fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
     const BLOCK: usize = 512;
     let damaged = || ReadError::at(0, "damaged tar archive");
@@ -154,11 +159,11 @@ fn from_tar(bytes: &[u8]) -> Result<(String, Vec<u8>), ReadError> {
         at += BLOCK + size.div_ceil(BLOCK) * BLOCK;
     }
     let best = folder::best_of(files.iter().map(|(name, _)| name.as_str()))?;
-    let content = files.iter().find(|(name, _)| name == best).expect("the best is one of them").1;
+    let content = files.iter().find(|(name, _)| name == best).expect("the selected file is in the archive").1;
     Ok((best.to_string(), content.to_vec()))
 }
 
-/// The history of a zip archive, and its name there.
+/// Returns the name and contents of the history file in a zip archive.
 fn from_zip(bytes: &[u8], room: &mut Room) -> Result<(String, Vec<u8>), ReadError> {
     const DIRECTORY_END: &[u8] = b"PK\x05\x06";
     let damaged = || ReadError::at(0, "damaged zip archive");
@@ -178,7 +183,8 @@ fn from_zip(bytes: &[u8], room: &mut Room) -> Result<(String, Vec<u8>), ReadErro
         at += 46 + name + extra + comment;
     }
     let best = folder::best_of(files.iter().map(|file| file.0.as_str()))?.to_string();
-    let (_, method, packed, unpacked, local) = files.iter().find(|file| file.0 == best).expect("one of them");
+    let (_, method, packed, unpacked, local) =
+        files.iter().find(|file| file.0 == best).expect("the selected file is in the archive");
     let begin = local + 30 + number(local + 26, 2)? + number(local + 28, 2)?;
     let content = bytes.get(begin..begin + packed).ok_or_else(damaged)?;
     room.take(*unpacked, 0)?;
@@ -190,6 +196,6 @@ fn from_zip(bytes: &[u8], room: &mut Room) -> Result<(String, Vec<u8>), ReadErro
             content.read_to_end(&mut bytes).map_err(|_| damaged())?;
             if bytes.len() == *unpacked { Ok((best, bytes)) } else { Err(damaged()) }
         }
-        _ => Err(ReadError::at(0, "the archive is packed in a way that is not known here: unpack it first")),
+        _ => Err(ReadError::at(0, "the zip archive uses an unsupported compression method; unpack it first")),
     }
 }

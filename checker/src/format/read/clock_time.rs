@@ -1,21 +1,22 @@
-//! Times as tables have them: whole numbers, decimals, dates.
+//! Parses timestamps in tabular input: integers, decimals and dates.
 
 use crate::history::{Clock, Time};
 
-/// A point in time as it was written.
+/// A timestamp as written in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// A number of any unit, and how many of its digits stand behind the point.
+    /// A number in any unit: its digits as an integer, and the number of decimal places.
     Number(i128, u32),
-    /// Nanoseconds since 1970.
+    /// Nanoseconds since the Unix epoch.
     Date(i128),
 }
 
-/// More digits behind the point tell nothing that clocks know.
+/// Maximum number of decimal places. More would exceed the precision of any clock.
 const DECIMALS_MAX: u32 = 12;
 
 impl Moment {
-    /// Reads a time. A number that a spreadsheet has rounded (`1.6E+12`) is none.
+    /// Parses a timestamp. Scientific notation (`1.6E+12`) is rejected, because it means that a spreadsheet rounded the
+    /// value.
     pub(crate) fn read(text: &str, comma: bool) -> Option<Self> {
         let text = text.trim();
         Moment::number(text, comma).or_else(|| Moment::date(text))
@@ -37,7 +38,8 @@ impl Moment {
         Some(Moment::Number(number, decimals))
     }
 
-    /// `2024-03-02T09:14:01.120Z`, also with a space and with an offset; without one it is taken for UTC.
+    /// Parses a date such as `2024-03-02T09:14:01.120Z`. A space may replace the `T`, and an offset the `Z`. The
+    /// default is UTC.
     fn date(text: &str) -> Option<Self> {
         let number = |from: usize, to: usize| -> Option<i128> {
             let digits = text.get(from..to)?;
@@ -66,7 +68,7 @@ impl Moment {
             }
             _ => return None,
         };
-        // Days since 1970 by the civil calendar, years beginning in March.
+        // Days since 1970 in the Gregorian calendar, computed with years that begin in March.
         let (shifted_year, shifted_month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
         let era_days = shifted_year * 365 + shifted_year / 4 - shifted_year / 100 + shifted_year / 400;
         let days = era_days + (153 * shifted_month + 2) / 5 + day - 1 - 719_468;
@@ -75,12 +77,12 @@ impl Moment {
     }
 }
 
-/// How moments become times of one clock: exactly, so that no two fall together.
+/// An exact conversion of timestamps to the times of one clock, so that distinct timestamps stay distinct.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
     clock: Clock,
     decimals: u32,
-    /// What is subtracted, so that dates of our days fit.
+    /// Whether the input contains dates.
     dates: bool,
 }
 
@@ -103,7 +105,7 @@ impl Scale {
         match (unit_decimals, unit) {
             _ if dates => Scale { clock: Clock::Ns, decimals, dates },
             (Some(_), Some(unit)) if decimals == 0 && unit != "s" => {
-                Scale { clock: Clock::from_name(unit).expect("one of ours"), decimals: 0, dates }
+                Scale { clock: Clock::from_name(unit).expect("the unit is a known clock name"), decimals: 0, dates }
             }
             (Some(to_ns), _) if decimals <= to_ns => Scale { clock: Clock::Ns, decimals: to_ns, dates },
             _ => Scale { clock: Clock::Ticks, decimals, dates },
@@ -114,7 +116,7 @@ impl Scale {
         self.clock
     }
 
-    /// The time of a moment, if it fits. Numbers and dates do not mix.
+    /// Converts a timestamp. Returns `None` on overflow, or for a number in an input that contains dates.
     pub(crate) fn time(&self, moment: Moment) -> Option<Time> {
         match moment {
             Moment::Date(ns) => Time::try_from(ns).ok(),

@@ -1,29 +1,29 @@
-//! What a completion adds to its invocation.
+//! Merges a completion event into its invocation.
 //!
-//! An answer completes what the call left open: the value of a read, of a write whose value the server chose, the old
-//! value of a swap. What the call named itself stays as it was named.
+//! A completion supplies what the invocation left open: the value of a read, the value of a write that the server
+//! chose, or the old value of a swap. Anything that the invocation specified is kept.
 
 use super::{NilReads, ReadError};
 use crate::Value;
 use crate::history::value::FastSet;
 use crate::history::{History, Kind, Operation, OperationId, Outcome};
 
-/// What was told when, as far as it matters in the end.
+/// Tracks which values and keys the invocations specified, for validation at the end of the history.
 #[derive(Default)]
 pub(crate) struct Told {
-    /// Invocations that named no value where one is needed.
+    /// Invocations that need a value but did not specify one.
     open: FastSet<OperationId>,
-    /// Invocations that named their key.
+    /// Invocations that specified their key.
     with_key: FastSet<OperationId>,
-    /// Is there a call that learned its value from its answer?
+    /// Whether some operation got its value only from its completion.
     late: bool,
-    /// Completions of calls that named another value, and the line of the first.
+    /// Number of completions whose value differs from their invocation's. The next field is the line of the first.
     other: u64,
     other_line: u64,
 }
 
 impl Told {
-    /// Takes what an invocation names.
+    /// Stores the value that an invocation specifies in `operation`.
     pub(crate) fn invoke(&mut self, id: OperationId, operation: &mut Operation, value: Value, has_key: bool) {
         if has_key {
             self.with_key.insert(id);
@@ -48,7 +48,7 @@ impl Told {
         self.with_key.contains(&id)
     }
 
-    /// Does a completion repeat what the invocation named?
+    /// Returns whether a completion's value repeats that of the invocation.
     pub(crate) fn is_what_was_invoked(&self, operation: &Operation, value: &Value) -> bool {
         match (operation.kind, value) {
             (Kind::Cas, Value::List(both)) if both.len() == 2 => {
@@ -66,11 +66,13 @@ impl Told {
         }
     }
 
-    /// At the end: nothing may be left open that matters.
+    /// Resolves the values that are still unspecified at the end of the history. Fails if one is needed for the
+    /// verdict.
     pub(crate) fn settle(self, history: &mut History, notes: &mut Vec<String>) -> Result<(), ReadError> {
         if self.other > 0 {
             notes.push(format!(
-                "{} completions tell another value than their invocations (the first on line {}): the invocations count",
+                "{} completions have a different value than their invocations (the first on line {}); the \
+                 invocation values are used",
                 self.other, self.other_line
             ));
         }
@@ -80,17 +82,18 @@ impl Told {
             let operation = &mut history.operations_mut()[id as usize];
             let line = u64::from(operation.line);
             match (operation.kind, operation.outcome) {
-                // It is not known what it did not find.
+                // The expected value is unknown, so the failure implies nothing.
                 (Kind::Cas, Outcome::Fail) => operation.set_error(Some("the old value is not known")),
-                // Whatever it expected, it wrote this or nothing.
+                // Whatever it expected, it wrote this value or had no effect.
                 (Kind::Cas, Outcome::Unknown) if operation.value != Value::Any => {
                     operation.kind = Kind::Write;
                     operation.set_expected(Value::Absent);
                 }
-                (Kind::Cas, _) => return Err(ReadError::at(line, "the value of a cas is a pair [old new]")),
-                // A nil that is written is a value like any other, unless values come with the answers here.
+                (Kind::Cas, _) => return Err(ReadError::at(line, "the value of a cas must be a pair [old new]")),
+                // A written nil is an ordinary value, unless this history reports values only in completions.
                 (_, Outcome::Unknown) if self.late => {
-                    let reason = "a call of unknown outcome whose value was never told: it could explain any answer";
+                    let reason = "an operation with an unknown outcome never reported its value, so it could explain any \
+                         result";
                     return Err(ReadError::at(line, reason));
                 }
                 _ => {}
@@ -100,7 +103,7 @@ impl Told {
     }
 }
 
-/// The old and the new value of a swap, as far as they are told.
+/// Splits the value of a swap into its old and new value, as far as they are given.
 fn swap(value: Value) -> (Option<Value>, Option<Value>) {
     match value {
         Value::List(both) if both.len() == 2 => (Some(both[0].clone()), Some(both[1].clone())),
@@ -109,7 +112,7 @@ fn swap(value: Value) -> (Option<Value>, Option<Value>) {
     }
 }
 
-/// Ends an operation with the value that its completion tells.
+/// Applies the value of a completion to its operation.
 pub(crate) fn complete(
     operation: &mut Operation,
     id: OperationId,
@@ -122,7 +125,7 @@ pub(crate) fn complete(
         (Kind::Cas, _) => return complete_swap(operation, id, value, told, line),
         (_, Outcome::Fail) => {}
         (kind, Outcome::Unknown) => {
-            // A call that may have happened may have told its value; a token is the word for what went wrong.
+            // An indeterminate completion may still carry the value. A token in that position is an error name.
             let is_told = !value.is_absent() && !matches!(value, Value::Token(_));
             if is_told && !kind.learns_its_value() && told.open.remove(&id) {
                 operation.value = value;
@@ -168,7 +171,7 @@ fn complete_swap(
                 told.differs(line);
             }
         }
-        // Older logs have the word for what went wrong in the place of the value.
+        // Older logs put the error name in the value position.
         (Outcome::Fail, None) if matches!(value, Value::Token(_)) && operation.error().is_none() => {
             operation.set_error(Some(&value.to_string()));
         }

@@ -1,10 +1,10 @@
-//! A reader of EDN, as its specification and Clojure's printer have it.
+//! An EDN parser that follows the specification and the output of Clojure's printer.
 //!
-//! Nil, booleans, numbers of all spellings, strings, characters, symbols, keywords, lists, vectors, sets, maps, maps with
-//! a common namespace (`#:ns{..}`), comments, discards (`#_`), metadata (`^{..}`), regular expressions (`#".."`),
-//! symbolic values (`##NaN`) and tags. The tag of a map is passed over (`#jepsen.history.Op{..}`), any other tag is part
-//! of the value (`#inst ".."`). Nesting is bounded. Texts and names stay where they are in the input, unless something in
-//! them is escaped.
+//! It supports nil, booleans, numbers in all notations, strings, characters, symbols, keywords, lists, vectors, sets,
+//! maps, namespaced maps (`#:ns{..}`), comments, discards (`#_`), metadata (`^{..}`), regular expressions (`#".."`),
+//! symbolic values (`##NaN`) and tags. The tag of a map is ignored (`#jepsen.history.Op{..}`); any other tag is part of
+//! the value (`#inst ".."`). Nesting depth is bounded. Strings and names borrow from the input unless they contain
+//! escapes.
 
 use std::borrow::Cow;
 
@@ -20,26 +20,26 @@ pub(crate) enum Edn<'a> {
     Nil,
     Int(i64),
     Text(Cow<'a, str>),
-    /// Without its colon.
+    /// A keyword, without its colon.
     Keyword(Cow<'a, str>),
-    /// Anything else that is one token: symbols, other numbers, booleans, characters.
+    /// Any other single token: a symbol, a number that is not an `i64`, a boolean or a character.
     Token(&'a str),
-    /// Lists and vectors.
+    /// A list or a vector.
     Many(Vec<Edn<'a>>),
-    /// Its elements are distinct.
+    /// A set. Its elements are distinct.
     Set(Vec<Edn<'a>>),
-    /// Its names are distinct.
+    /// A map. Its keys are distinct.
     Map(Vec<(Edn<'a>, Edn<'a>)>),
-    /// A tag with its sharp, and what it stands before.
+    /// A tag, including its `#`, and the tagged form.
     Tagged(&'a str, Box<Edn<'a>>),
 }
 
-/// Deeper nesting is refused.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
-/// An event of Jepsen's has about so many fields.
+/// Typical number of fields in a Jepsen event.
 const PAIRS_USUAL: usize = 8;
 
-/// The bytes that end a token.
+/// Lookup table of the bytes that end a token.
 const ENDS: [bool; 256] = {
     let (mut ends, stops) = ([false; 256], b" \t\r\n\x0b\x0c\x1a\x1c\x1d\x1e\x1f,;\"()[]{}\\");
     let mut at = 0;
@@ -50,12 +50,12 @@ const ENDS: [bool; 256] = {
     ends
 };
 
-/// What editors leave between forms beside the usual: hard spaces, marks of byte order, separators of lines, spaces of no
-/// width.
+/// Unicode whitespace that editors may leave between forms: no-break space, byte order mark, line and paragraph
+/// separators, and zero-width space.
 const ODD_SPACES: [&[u8]; 5] = [b"\xc2\xa0", b"\xef\xbb\xbf", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
 
 impl<'a> Edn<'a> {
-    /// As a value of a history.
+    /// Converts the form to a history value.
     pub(crate) fn value(&self) -> Value {
         match self {
             Edn::Nil => Value::Absent,
@@ -64,16 +64,18 @@ impl<'a> Edn<'a> {
             Edn::Keyword(name) => Value::token(&format!(":{name}")),
             Edn::Token(token) => token_value(token),
             Edn::Many(items) => Value::list(items.iter().map(Edn::value).collect()),
-            Edn::Set(items) => Value::set(items.iter().map(Edn::value).collect()).expect("distinct as read"),
+            Edn::Set(items) => {
+                Value::set(items.iter().map(Edn::value).collect()).expect("the parser rejects duplicates")
+            }
             Edn::Map(pairs) => {
                 let pairs = pairs.iter().map(|(name, value)| (name.value(), value.value()));
-                Value::map(pairs.collect()).expect("distinct as read")
+                Value::map(pairs.collect()).expect("the parser rejects duplicates")
             }
             Edn::Tagged(tag, inner) => tagged_value(tag, inner.value()),
         }
     }
 
-    /// The text, keyword or symbol that names a call, a type, a field.
+    /// Returns the text of a string, keyword or symbol, as used to name an operation, event type or field.
     pub(crate) fn word(&self) -> Option<&str> {
         match self {
             Edn::Text(text) => Some(text),
@@ -84,7 +86,7 @@ impl<'a> Edn<'a> {
     }
 }
 
-/// A token as a value: numbers that are equal are equal values, however they are spelled.
+/// Converts a token to a value. Equal numbers give equal values, regardless of notation.
 fn token_value(token: &str) -> Value {
     match number(token) {
         Some(number) => Value::integer(number),
@@ -92,7 +94,7 @@ fn token_value(token: &str) -> Value {
     }
 }
 
-/// The value of a tagged form. Bytes that are no text have a tag of their own.
+/// Converts a tagged form to a value. Byte strings and fills have tags of their own.
 fn tagged_value(tag: &str, inner: Value) -> Value {
     match (tag, &inner) {
         (BYTES_TAG, text) => {
@@ -105,12 +107,12 @@ fn tagged_value(tag: &str, inner: Value) -> Value {
             }
             _ => inner,
         },
-        // What follows is no text any more, so no plain value equals it.
+        // Pair the tag with the value, so that it differs from the untagged value.
         _ => Value::list(vec![Value::token(tag), inner]),
     }
 }
 
-/// An integer in any of Clojure's spellings: `7`, `+7`, `7N`, `0x7`, `07`, `8r7`.
+/// Parses an integer in any of Clojure's notations: `7`, `+7`, `7N`, `0x7`, `07`, `8r7`.
 fn number(token: &str) -> Option<i128> {
     let digits = token.strip_suffix('N').unwrap_or(token);
     let (negative, digits) = match digits.as_bytes().first()? {
@@ -134,11 +136,11 @@ fn number(token: &str) -> Option<i128> {
     Some(if negative { -number } else { number })
 }
 
-/// Where in the input something is wrong, and what.
+/// A syntax error: its byte offset in the input and its message.
 type Wrong = (usize, String);
 type Read<T> = Result<T, Wrong>;
 
-/// Reads form after form and keeps count of lines.
+/// Parses a sequence of forms and tracks the line number.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -151,12 +153,12 @@ impl<'a> Reader<'a> {
         Reader { bytes, at: 0, counted: 0, lines: 1 }
     }
 
-    /// Reads one line of a file, from this byte of it on.
+    /// Creates a parser for line `number` of a file, starting at byte `at` of that line.
     pub(crate) fn of_line(line: &'a [u8], at: usize, number: u64) -> Self {
         Reader { bytes: line, at, counted: 0, lines: number }
     }
 
-    /// The line of the next byte, counted from 1.
+    /// Returns the 1-based line number of the next byte.
     pub(crate) fn line(&mut self) -> u64 {
         let passed = &self.bytes[self.counted..self.at];
         self.lines += passed.iter().filter(|byte| **byte == b'\n').count() as u64;
@@ -164,7 +166,7 @@ impl<'a> Reader<'a> {
         self.lines
     }
 
-    /// Something is wrong, with its line and column. Nothing is read after that.
+    /// Converts a syntax error to a `ReadError` with its line and column. The parser must not be used afterwards.
     fn placed(&mut self, (at, reason): Wrong) -> ReadError {
         let at = at.min(self.bytes.len());
         let before = &self.bytes[..at];
@@ -172,7 +174,8 @@ impl<'a> Reader<'a> {
             self.at = at;
             self.line()
         } else {
-            // Only an opening bracket or quote lies behind what was counted already, and rarely.
+            // The error lies before the counted position. This is rare: it happens only for an opening bracket or
+            // quote.
             self.lines - self.bytes[at..self.counted].iter().filter(|byte| **byte == b'\n').count() as u64
         };
         let begin = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -181,13 +184,13 @@ impl<'a> Reader<'a> {
         ReadError::at(line, format!("{reason} (column {column})"))
     }
 
-    /// Passes over space and comments; the next byte, or `None` at the end.
+    /// Skips whitespace and comments. Returns the next byte, or `None` at the end of the input.
     pub(crate) fn next_byte(&mut self) -> Option<u8> {
         loop {
             match self.bytes.get(self.at)? {
                 b' ' | b'\t' | b'\r' | b'\n' | b',' | 0x0b | 0x0c | 0x1a | 0x1c..=0x1f => self.at += 1,
                 b';' => self.pass_line(),
-                // As in `#!/usr/bin/env`.
+                // A shebang line, such as `#!/usr/bin/env`.
                 b'#' if self.bytes.get(self.at + 1) == Some(&b'!') => self.pass_line(),
                 byte @ (0xc2 | 0xe2 | 0xef) => {
                     let rest = &self.bytes[self.at..];
@@ -206,22 +209,22 @@ impl<'a> Reader<'a> {
         self.at += rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
     }
 
-    /// What is left of the input.
+    /// Returns the remaining input.
     pub(crate) fn rest(&self) -> &'a [u8] {
         &self.bytes[self.at..]
     }
 
-    /// The next form, or `None` at the end of the input.
+    /// Parses the next form. Returns `None` at the end of the input.
     pub(crate) fn form(&mut self) -> Result<Option<Edn<'a>>, ReadError> {
         self.nested(0).map_err(|wrong| self.placed(wrong))
     }
 
-    /// The next form of a collection, or `None` behind its end.
+    /// Parses the next form of a collection. Returns `None` after its closing bracket.
     pub(crate) fn item_of(&mut self, close: u8, opened: usize) -> Result<Option<Edn<'a>>, ReadError> {
         self.item(close, opened, 0).map_err(|wrong| self.placed(wrong))
     }
 
-    /// Passes over an opening bracket; its place.
+    /// Consumes an opening bracket and returns its offset.
     pub(crate) fn open(&mut self) -> usize {
         self.at += 1;
         self.at - 1
@@ -241,21 +244,21 @@ impl<'a> Reader<'a> {
             b'\\' => Edn::Token(self.character()?),
             b'^' => {
                 self.at += 1;
-                self.needed(depth, "metadata without what it is about")?;
-                return self.needed(depth, "metadata without what it is about").map(Some);
+                self.needed(depth, "metadata is not followed by a form")?;
+                return self.needed(depth, "metadata is not followed by a form").map(Some);
             }
-            b')' | b']' | b'}' => return Err((self.at, format!("'{}' closes nothing", char::from(byte)))),
+            b')' | b']' | b'}' => return Err((self.at, format!("unmatched '{}'", char::from(byte)))),
             _ => self.atom()?,
         }))
     }
 
-    /// The next form, which must be there.
+    /// Parses the next form, and fails with the message `missing` if there is none.
     fn needed(&mut self, depth: usize, missing: &str) -> Read<Edn<'a>> {
         let at = self.at;
         self.nested(depth + 1)?.ok_or_else(|| (at, missing.to_string()))
     }
 
-    /// What begins with a sharp.
+    /// Parses a form that begins with `#`.
     fn dispatched(&mut self, depth: usize) -> Read<Option<Edn<'a>>> {
         let begin = self.at;
         self.at += 1;
@@ -285,26 +288,26 @@ impl<'a> Reader<'a> {
                 let namespace = self.token()?;
                 match self.next_byte() {
                     Some(b'{') => Ok(Some(Edn::Map(self.map(Some(namespace), depth)?))),
-                    _ => Err((begin, "a namespace without its map".to_string())),
+                    _ => Err((begin, "a namespace prefix is not followed by a map".to_string())),
                 }
             }
             _ => {
                 if self.token()?.is_empty() {
-                    return Err((begin, "'#' begins nothing".to_string()));
+                    return Err((begin, "'#' is not followed by a tag or dispatch character".to_string()));
                 }
                 let tag = self.slice(begin)?;
-                let inner = self.needed(depth, "nothing after a tag")?;
+                let inner = self.needed(depth, "a tag is not followed by a form")?;
                 Ok(Some(if matches!(inner, Edn::Map(_)) { inner } else { Edn::Tagged(tag, Box::new(inner)) }))
             }
         }
     }
 
-    /// The input from there to here.
+    /// Returns the input from `begin` to the current position.
     fn slice(&self, begin: usize) -> Read<&'a str> {
-        std::str::from_utf8(&self.bytes[begin..self.at]).map_err(|_| (begin, "not UTF-8".to_string()))
+        std::str::from_utf8(&self.bytes[begin..self.at]).map_err(|_| (begin, "invalid UTF-8".to_string()))
     }
 
-    /// `#<Object ..>`, as old printers wrote what cannot be read back: to the angle that closes it.
+    /// Skips to the closing `>` of `#<Object ..>`, which old printers wrote for unreadable objects.
     fn unreadable(&mut self, begin: usize) -> Read<()> {
         let mut open = 0;
         while let Some(byte) = self.bytes.get(self.at) {
@@ -324,7 +327,7 @@ impl<'a> Reader<'a> {
         let items = self.many(b'}', depth)?;
         match Value::set(items.iter().map(Edn::value).collect()) {
             Some(_) => Ok(items),
-            None => Err((begin, "a set has one element twice".to_string())),
+            None => Err((begin, "a set has a duplicate element".to_string())),
         }
     }
 
@@ -344,7 +347,7 @@ impl<'a> Reader<'a> {
             pairs.push((name, value));
         }
         if has_one_twice(&pairs) {
-            return Err((begin, "a map has one key twice".to_string()));
+            return Err((begin, "a map has a duplicate key".to_string()));
         }
         Ok(pairs)
     }
@@ -359,11 +362,11 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    /// The next form of a collection that was opened there, or `None` behind its end.
+    /// Parses the next form of the collection that begins at offset `opened`. Returns `None` after its closing bracket.
     fn item(&mut self, close: u8, opened: usize, depth: usize) -> Read<Option<Edn<'a>>> {
         loop {
             match self.next_byte() {
-                None => return Err((opened, format!("'{}' is missing at the end", char::from(close)))),
+                None => return Err((opened, format!("the closing '{}' is missing", char::from(close)))),
                 Some(byte) if byte == close => {
                     self.at += 1;
                     return Ok(None);
@@ -380,12 +383,13 @@ impl<'a> Reader<'a> {
     fn token(&mut self) -> Read<&'a str> {
         let rest = &self.bytes[self.at..];
         let length = rest.iter().position(|byte| ENDS[usize::from(*byte)]).unwrap_or(rest.len());
-        let token = std::str::from_utf8(&rest[..length]).map_err(|_| (self.at, "not UTF-8".to_string()))?;
+        let token = std::str::from_utf8(&rest[..length]).map_err(|_| (self.at, "invalid UTF-8".to_string()))?;
         self.at += length;
         Ok(token)
     }
 
-    /// `\a`, `\newline`, `\(`: one character of any kind, and the rest of a name.
+    /// Parses a character literal such as `\a`, `\newline` or `\(`: any one character, followed by the rest of its
+    /// name.
     fn character(&mut self) -> Read<&'a str> {
         let begin = self.at;
         self.at += 1;
@@ -406,12 +410,12 @@ impl<'a> Reader<'a> {
         let token = self.token()?;
         if let Some(name) = token.strip_prefix(':') {
             return match name {
-                "" => Err((begin, "':' names nothing".to_string())),
+                "" => Err((begin, "a keyword has no name after ':'".to_string())),
                 name => Ok(Edn::Keyword(name.into())),
             };
         }
         match token {
-            "" => Err((begin, "a character that begins no form".to_string())),
+            "" => Err((begin, "unexpected character at the start of a form".to_string())),
             "nil" => Ok(Edn::Nil),
             _ => Ok(match number(token).map(i64::try_from) {
                 Some(Ok(number)) => Edn::Int(number),
@@ -420,7 +424,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over a text whose quote is next, escapes left as they are.
+    /// Skips the string literal at the current position, without decoding escapes.
     fn text_end(&mut self) -> Read<()> {
         let begin = self.at;
         self.at += 1;
@@ -441,7 +445,7 @@ impl<'a> Reader<'a> {
         let begin = self.at;
         self.text_end()?;
         let inside = &self.bytes[begin + 1..self.at - 1];
-        let text = std::str::from_utf8(inside).map_err(|_| (begin, "a string is not UTF-8".to_string()))?;
+        let text = std::str::from_utf8(inside).map_err(|_| (begin, "a string contains invalid UTF-8".to_string()))?;
         if !text.contains('\\') {
             return Ok(Cow::Borrowed(text));
         }
@@ -449,7 +453,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Is some name there twice? Names of events are words, and few.
+/// Returns whether a map has a duplicate key. Events have only a few keyword keys, which are compared directly.
 fn has_one_twice(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
     const COMPARED_MAX: usize = 24;
     if pairs.len() <= COMPARED_MAX && pairs.iter().all(|(name, _)| matches!(name, Edn::Keyword(_))) {
@@ -458,9 +462,9 @@ fn has_one_twice(pairs: &[(Edn<'_>, Edn<'_>)]) -> bool {
     Value::set(pairs.iter().map(|(name, _)| name.value()).collect()).is_none()
 }
 
-/// The text behind escapes; what is wrong with it, and where.
+/// Decodes the escapes in a string. An error holds the offset and the message.
 fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
-    const BAD: &str = "a bad \\u escape";
+    const BAD: &str = "invalid \\u escape";
     let mut shown = String::with_capacity(text.len());
     let mut units: Vec<u16> = Vec::new();
     let mut rest = text;
@@ -483,7 +487,7 @@ fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
             'u' => {
                 let digits = rest.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
                 let unit = digits.and_then(|digits| u16::from_str_radix(digits, 16).ok()).ok_or((place, BAD))?;
-                // Halves of a character stand one after the other.
+                // Collect consecutive UTF-16 units, because they may form a surrogate pair.
                 units.push(unit);
                 rest = &rest[4..];
                 continue;
@@ -493,9 +497,9 @@ fn unescaped(text: &str) -> Result<String, (usize, &'static str)> {
                 let digits = format!("{escaped}{}", &rest[..more]);
                 rest = &rest[more..];
                 let code = u32::from_str_radix(&digits, 8).ok().filter(|code| *code <= 0o377);
-                code.and_then(char::from_u32).ok_or((place, "a bad octal escape"))?
+                code.and_then(char::from_u32).ok_or((place, "invalid octal escape"))?
             }
-            _ => return Err((place, "an unknown escape in a string")),
+            _ => return Err((place, "unknown escape in a string")),
         };
         shown.push(plain);
     }

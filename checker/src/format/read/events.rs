@@ -1,8 +1,10 @@
-//! Events of clients, whatever form they came in: put in order, told apart by key, joined to operations.
+//! Builds a history from client events of any format: orders them, assigns their keys, and pairs invocations with
+//! completions.
 //!
-//! The order of the events is the record: the order of their numbers (`:index`) where each has one of its own, else that
-//! of the file. Times are made to follow it, so that events of one tick stay apart; where times say otherwise, that is
-//! told. Only a file merged from several recorders is judged by times alone ([`Order::Times`]).
+//! The event order is authoritative. It is the order of `:index` if every event has a distinct one, and otherwise the
+//! file order. Times are adjusted to follow it, so that events in the same tick stay distinct; if the recorded times
+//! contradict it, a note says so. Only a file merged from multiple recorders is ordered by time alone
+//! ([`Order::Times`]).
 
 use std::borrow::Cow;
 
@@ -13,7 +15,7 @@ use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{Clock, History, Kind, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time};
 
-/// What an event says.
+/// The type of an event: an invocation, or a completion with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Invoke,
@@ -21,7 +23,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// Jepsen's four types.
+    /// Parses one of Jepsen's four event types.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "invoke" => Phase::Invoke,
@@ -41,22 +43,22 @@ pub(crate) struct Event<'a> {
     pub(crate) phase: Phase,
     pub(crate) kind: Kind,
     pub(crate) is_final: bool,
-    /// Absent where nothing is told.
+    /// The value, or `Value::Absent` if the event has none.
     pub(crate) value: Value,
     pub(crate) time: Option<Time>,
-    /// Its number in the record.
+    /// The event's `:index`.
     pub(crate) index: Option<i64>,
     pub(crate) more: Option<Box<More<'a>>>,
 }
 
-/// What few events tell.
+/// Rarely used fields of an event.
 #[derive(Debug, Default)]
 pub(crate) struct More<'a> {
-    /// The key, where it stands beside the value.
+    /// The key, if it is a separate field.
     pub(crate) key: Option<Cow<'a, str>>,
-    /// The client, where it goes on as another process.
+    /// The client, if it continues as another process.
     pub(crate) client: Option<Cow<'a, str>>,
-    /// The record's word for what went wrong.
+    /// The error, as the input names it.
     pub(crate) error: Option<String>,
     pub(crate) version: Option<Value>,
     pub(crate) seen: Option<Value>,
@@ -64,7 +66,7 @@ pub(crate) struct More<'a> {
 }
 
 impl Event<'_> {
-    /// What it takes in memory, about.
+    /// Returns the approximate memory use of the event in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let more = |more: &More<'_>| {
             let error = more.error.as_ref().map_or(0, String::len);
@@ -76,16 +78,16 @@ impl Event<'_> {
     }
 }
 
-/// What the events were found to be.
+/// The history built from the events.
 pub(crate) struct Joined {
     pub(crate) history: History,
-    /// What a reader of the report should know of how they were read.
+    /// Notes for the report on how the events were interpreted.
     pub(crate) notes: Vec<String>,
-    /// How reads that ended with nil were taken.
+    /// How nil reads were interpreted.
     pub(crate) nil: NilReads,
 }
 
-/// What the form of the events says.
+/// The defaults that the input format implies, and the number of nemesis events that its parser skipped.
 pub(crate) struct Form {
     pub(crate) nil: NilReads,
     pub(crate) meaning: Meaning,
@@ -93,7 +95,7 @@ pub(crate) struct Form {
     pub(crate) order: Order,
 }
 
-/// Joins events to operations.
+/// Pairs invocations with completions and builds the history.
 pub(crate) fn join(
     mut events: Vec<Event<'_>>,
     form: Form,
@@ -103,7 +105,7 @@ pub(crate) fn join(
     let mut notes = Vec::new();
     let nil = options.nil.unwrap_or(form.nil);
     if form.passed_over > 0 {
-        notes.push(format!("{} events of :nemesis passed over", form.passed_over));
+        notes.push(format!("skipped {} :nemesis events", form.passed_over));
     }
     let order = options.order.unwrap_or(form.order);
     let has_keys = events.iter().any(|event| event.more.as_ref().is_some_and(|more| more.key.is_some()));
@@ -138,11 +140,11 @@ pub(crate) fn join(
     Ok(Joined { history, notes, nil })
 }
 
-/// The order of the record.
+/// Sorts the events into their authoritative order.
 fn put_in_order(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(), ReadError> {
     if order == Order::Times {
         if let Some(event) = events.iter().find(|event| event.time.is_none()) {
-            return Err(ReadError::at(event.line, "the event has no time, and times are to be the order"));
+            return Err(ReadError::at(event.line, "the event has no time, but events are ordered by time"));
         }
         events.sort_by_key(|event| event.time);
         return Ok(());
@@ -153,15 +155,15 @@ fn put_in_order(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>)
     let mut indices: Vec<Option<i64>> = events.iter().map(|event| event.index).collect();
     indices.sort_unstable();
     if indices.windows(2).any(|pair| pair[0] == pair[1]) {
-        notes.push("some :index is there twice, so the order of the events is that of the file".to_string());
+        notes.push("some :index values are duplicated, so the events are taken in file order".to_string());
     } else {
         events.sort_by_key(|event| event.index);
-        notes.push("the events were put in the order of :index".to_string());
+        notes.push("the events were sorted by :index".to_string());
     }
     Ok(())
 }
 
-/// The time of each event: later for each than for the one before, unless times are the order.
+/// Assigns a time to each event. The times are strictly increasing, unless the events are ordered by time.
 fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<(Clock, Vec<Time>), ReadError> {
     let usable = |event: &Event<'_>| event.time.filter(|time| (TIME_MIN..NEVER).contains(time));
     let given: Vec<Time> = events.iter().filter_map(usable).collect();
@@ -174,7 +176,10 @@ fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<
     let positions = || (Clock::Ticks, (0..events.len() as Time).collect());
     if given.len() < events.len() {
         if let Some(without) = events.iter().find(|event| usable(event).is_none()).filter(|_| !given.is_empty()) {
-            notes.push(format!("the event on line {} has no time that can be used: positions count", without.line));
+            notes.push(format!(
+                "the event on line {} has no usable time, so event positions are used as times",
+                without.line
+            ));
         }
         return Ok(positions());
     }
@@ -192,7 +197,8 @@ fn times(events: &[Event<'_>], order: Order, notes: &mut Vec<String>) -> Result<
     }
     if let Some((by, std::cmp::Reverse(line))) = by_most {
         notes.push(format!(
-            "{back} times go back against the order of the events, by at most {} (line {line}); the order of the events counts (--order times: the times)",
+            "{back} event times contradict the event order, by at most {} (line {line}); the event order is used \
+             (pass --order times to use the times)",
             Clock::Ns.show(by)
         ));
     }
@@ -215,7 +221,8 @@ fn two(value: &Value) -> Option<(&Value, &Value)> {
     }
 }
 
-/// Does every invocation hold a key and a value? Never guessed from some: one that does not means that there is one key.
+/// Returns whether the values are `[k v]` tuples. Auto-detection requires every invocation to be one; otherwise there
+/// is a single key.
 fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
     let is_tuple = |event: &Event<'_>| match (event.kind, two(&event.value)) {
         (Kind::Txn, _) | (_, None) => false,
@@ -227,30 +234,32 @@ fn are_tuples(events: &[Event<'_>], keys: Keys) -> Result<bool, ReadError> {
     match keys {
         Keys::One => Ok(false),
         Keys::Auto => Ok(invocations.peek().is_some() && invocations.all(is_tuple)),
-        // Whoever says so may leave open what a read or a swap holds.
+        // If tuples were requested explicitly, a read or swap may have any inner value.
         Keys::Tuples => match invocations.find(|event| two(&event.value).is_none()) {
             None => Ok(true),
-            Some(event) => Err(ReadError::at(event.line, "the value is no [k v] tuple, as --keys tuples wants it")),
+            Some(event) => {
+                Err(ReadError::at(event.line, "the value is not a [k v] tuple, which --keys tuples requires"))
+            }
         },
     }
 }
 
-/// Joins invocations with their completions.
+/// The state of pairing invocations with their completions.
 struct Pairing<'r> {
     room: &'r mut Room,
     history: History,
-    /// Which processes have a call open, which is not to say clients.
+    /// The open operation of each process. One client may span multiple processes.
     open: FastMap<u32, OperationId>,
     processes: Names,
     nil: NilReads,
     tuples: bool,
     told: Told,
-    /// Which key has a name: `1` and `"1"` look alike.
+    /// The key value behind each name, to distinguish keys such as `1` and `"1"` that print alike.
     keys: FastMap<String, Value>,
 }
 
 impl Pairing<'_> {
-    /// The name of a key, another one for every key.
+    /// Returns a name for `key` that differs from the names of all other keys.
     fn key_name(&mut self, key: &Value) -> String {
         let mut name = match key {
             Value::Absent => "nil".to_string(),
@@ -291,7 +300,7 @@ impl Pairing<'_> {
         self.room.take_names(&self.history, event.line)?;
         self.history.push(operation);
         if self.open.insert(process, id).is_some() {
-            return Err(ReadError::at(event.line, format!("process {} already has an operation open", event.client)));
+            return Err(ReadError::at(event.line, format!("process {} already has an open operation", event.client)));
         }
         Ok(())
     }
@@ -300,13 +309,13 @@ impl Pairing<'_> {
         let wrong = |reason: String| ReadError::at(event.line, reason);
         let open = self.processes.find(&event.client).and_then(|process| self.open.remove(&process));
         let Some(id) = open else {
-            return Err(wrong(format!("process {} has no operation open", event.client)));
+            return Err(wrong(format!("process {} has no open operation", event.client)));
         };
         let more = event.more.unwrap_or_default();
         let (kind, key) = (self.history.operation(id).kind, self.history.operation(id).key);
         if kind != event.kind {
             let (began, ended) = (kind.name(), event.kind.name());
-            return Err(wrong(format!("a {ended} ends what began as a {began}")));
+            return Err(wrong(format!("the completion is a {ended}, but its invocation is a {began}")));
         }
         let mut value = event.value;
         if self.tuples {
@@ -317,7 +326,7 @@ impl Pairing<'_> {
                 let key = self.history.key(named);
                 self.history.operations_mut()[id as usize].key = key;
             } else if known != named {
-                return Err(wrong(format!("the completion names key {named}, but its invocation key {known}")));
+                return Err(wrong(format!("the completion has key {named}, but its invocation has key {known}")));
             }
         }
         self.room.take(value.bytes_behind() + more.error.as_ref().map_or(0, String::len), event.line)?;
@@ -342,7 +351,8 @@ impl Pairing<'_> {
         complete(operation, id, value, self.nil, &mut self.told, event.line)
     }
 
-    /// The value of a completion whose invocation named a key. One that lost its key has its invocation's.
+    /// Removes the key from the value of a completion whose invocation was a tuple. A completion without a key uses its
+    /// invocation's.
     fn untupled(
         &mut self,
         key: crate::KeyId,
@@ -359,11 +369,11 @@ impl Pairing<'_> {
         if lost_its_key || outcome != Outcome::Ok {
             return Ok(value);
         }
-        Err(format!("the completion names key {named}, but its invocation key {known}"))
+        Err(format!("the completion has key {named}, but its invocation has key {known}"))
     }
 }
 
-/// Says which clients have names: Jepsen would leave them out.
+/// Adds a note listing the processes with non-numeric names, which Jepsen's checkers would ignore.
 fn names_said(history: &History, notes: &mut Vec<String>) {
     const NAMED_MAX: usize = 3;
     let is_named = |name: &&str| name.parse::<i64>().is_err();
@@ -374,7 +384,8 @@ fn names_said(history: &History, notes: &mut Vec<String>) {
         let shown = named[..named.len().min(NAMED_MAX)].join(", ");
         let more = if named.len() > NAMED_MAX { ", …" } else { "" };
         notes.push(format!(
-            "{} processes have names and are judged as clients ({shown}{more}); Jepsen's checkers leave such out",
+            "{} processes have names instead of numbers and are checked as clients ({shown}{more}); Jepsen's \
+             checkers ignore such processes",
             named.len()
         ));
     }

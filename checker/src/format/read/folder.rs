@@ -1,12 +1,13 @@
-//! Which file of a test's folder, or of an archive of one, holds the history.
+//! Finds the history file in a test's directory or in an archive of one.
 //!
-//! Jepsen leaves several forms of one history side by side. The first that is there is read, and that is said.
+//! Jepsen stores the same history in multiple formats side by side. The first one found is read, and the report names
+//! it.
 
 use std::path::{Path, PathBuf};
 
 use super::ReadError;
 
-/// What holds a history, the best first: EDN keeps everything that text and logs leave out.
+/// History file names in order of preference. EDN keeps everything that the text and log formats omit.
 const NAMES: [&str; 9] = [
     "history.edn",
     "history.edn.gz",
@@ -19,10 +20,10 @@ const NAMES: [&str; 9] = [
     "test.jepsen",
 ];
 
-/// The names that are looked for, for a reader.
+/// The file names to list in error messages.
 const LOOKED_FOR: &str = "history.edn, history.json, history.jsonl, history.csv, history.txt, jepsen.log, test.jepsen";
 
-/// The best of the files of an archive: the one nearest to its root, then the best form.
+/// Selects the history file of an archive: the one nearest to the root, then the one in the preferred format.
 pub(crate) fn best_of<'a>(paths: impl Iterator<Item = &'a str>) -> Result<&'a str, ReadError> {
     let rank = |path: &str| {
         let name = path.rsplit('/').next().unwrap_or(path);
@@ -34,19 +35,19 @@ pub(crate) fn best_of<'a>(paths: impl Iterator<Item = &'a str>) -> Result<&'a st
         let same = all.iter().filter(|other| rank(other).is_some_and(|rank| rank == best)).count();
         return if same == 1 { Ok(path) } else { Err(several(same)) };
     }
-    // An archive of one file is that file.
+    // If the archive contains a single file, use it whatever its name.
     all.retain(|path| !path.ends_with('/'));
     match all.as_slice() {
         [only] => Ok(only),
-        _ => Err(ReadError::at(0, format!("no history in this archive: there is none of {LOOKED_FOR}"))),
+        _ => Err(ReadError::at(0, format!("no history found in this archive; expected one of {LOOKED_FOR}"))),
     }
 }
 
 fn several(count: usize) -> ReadError {
-    ReadError::at(0, format!("{count} histories lie here side by side: give the one to judge"))
+    ReadError::at(0, format!("found {count} histories side by side; specify the one to check"))
 }
 
-/// The file of a folder that holds its history. Jepsen links the last run of a test as `latest`.
+/// Returns the history file in a directory. Jepsen links the most recent run of a test as `latest`.
 pub(crate) fn history_in(folder: &Path) -> Result<PathBuf, ReadError> {
     for folder in [folder.to_path_buf(), folder.join("latest"), folder.join("current")] {
         let holds_something = |path: &PathBuf| path.metadata().is_ok_and(|about| about.is_file() && about.len() > 0);
@@ -58,7 +59,7 @@ pub(crate) fn history_in(folder: &Path) -> Result<PathBuf, ReadError> {
     inside.retain(|path| path.is_dir() && NAMES.iter().any(|name| path.join(name).is_file()));
     inside.sort();
     match inside.as_slice() {
-        [] => Err(ReadError::at(0, format!("no history in this folder: there is none of {LOOKED_FOR}"))),
+        [] => Err(ReadError::at(0, format!("no history found in this directory; expected one of {LOOKED_FOR}"))),
         [only] => history_in(only),
         all => Err(several(all.len())),
     }

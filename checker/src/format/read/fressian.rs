@@ -1,26 +1,26 @@
-//! A reader of Fressian, the binary notation in which Jepsen stores values.
+//! A decoder for Fressian, the binary format in which Jepsen stores values.
 //!
-//! A byte says what follows; small numbers and short lengths are part of it. What is written often stands once and is
-//! called by its number from then on, as are the tags of structures. Values become what the same ones are in EDN, so that
-//! a test has one meaning in both.
+//! Each value starts with a code byte, which also holds small numbers and short lengths. Frequent values and structure
+//! tags are cached: they are written once and then referenced by index. Values are converted to their EDN equivalents,
+//! so that a test means the same in both formats.
 
 use std::rc::Rc;
 
 use crate::Value;
 
-/// Deeper nesting is refused. A test that Jepsen stored nests some ten levels deep.
+/// Maximum nesting depth. A test stored by Jepsen nests about ten levels deep.
 const DEPTH_MAX: usize = 200;
-/// What one value may take in memory, whatever may be had: a few bytes can stand for very much.
+/// Maximum memory for one decoded value, regardless of the budget. With caching, a few bytes can expand enormously.
 const VALUE_BYTES_MAX: usize = 1 << 30;
 
-/// Why a value could not be read.
+/// The reason a value could not be decoded.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Wrong {
-    /// The bytes end within it.
+    /// The input ends in the middle of the value.
     Ended,
-    /// It takes more memory than it may.
+    /// The value exceeds the memory limit.
     Memory,
-    /// It means nothing.
+    /// The encoding is invalid.
     Damaged(String),
 }
 
@@ -30,19 +30,20 @@ fn damaged<T>(reason: impl Into<String>) -> Read<T> {
     Err(Wrong::Damaged(reason.into()))
 }
 
-/// Reads value after value.
+/// Decodes a sequence of values.
 pub(crate) struct Decoder<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// Values that are called by number, with what they take; nothing while one is still being read.
+    /// Cached values with their memory cost. An entry is `None` while its value is still being decoded.
     shared: Vec<Option<(Value, usize)>>,
-    /// Tags that are called by number, and how many fields follow each.
+    /// Cached structure tags with their field counts.
     tags: Vec<(Rc<str>, usize)>,
-    /// What the value that is being read may still take.
+    /// Remaining memory allowance of the value being decoded, in bytes.
     left: usize,
 }
 
-/// Integers whose first bits are in their code: where such codes begin, which one stands for zero, how many bytes follow.
+/// The packed integer encodings, whose high bits are in the code: the first code of each range, the code that means
+/// zero, and the number of bytes that follow.
 const PACKED: [(u8, i64, usize); 7] =
     [(0x7c, 0x7e, 6), (0x78, 0x7a, 5), (0x74, 0x76, 4), (0x70, 0x72, 3), (0x60, 0x68, 2), (0x40, 0x50, 1), (0, 0, 0)];
 
@@ -51,12 +52,13 @@ impl<'a> Decoder<'a> {
         Decoder { bytes, at: 0, shared: Vec::new(), tags: Vec::new(), left: 0 }
     }
 
-    /// How many bytes were read.
+    /// Returns the number of bytes consumed.
     pub(crate) fn at(&self) -> usize {
         self.at
     }
 
-    /// The next value and about what it takes, which may be so many bytes; `None` at the end.
+    /// Decodes the next value within `bytes_max` bytes of memory. Returns it with its approximate size, or `None` at
+    /// the end of the input.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Read<Option<(Value, usize)>> {
         if self.at == self.bytes.len() {
             return Ok(None);
@@ -86,14 +88,14 @@ impl<'a> Decoder<'a> {
         Ok(self.take(width)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// The integer that this code begins, if it does.
+    /// Decodes the integer that `code` begins. Returns `None` if it is not an integer code.
     fn integer(&mut self, code: u8) -> Read<Option<i64>> {
         Ok(Some(match code {
             0xff => -1,
             0xf8 => self.unsigned(8)? as i64,
             0..0x80 => {
                 let (_, zero, width) =
-                    PACKED.into_iter().find(|(begin, _, _)| code >= *begin).expect("the last takes all");
+                    PACKED.into_iter().find(|(begin, _, _)| code >= *begin).expect("the last range matches every code");
                 (i64::from(code) - zero) << (8 * width) | self.unsigned(width)? as i64
             }
             _ => return Ok(None),
@@ -104,7 +106,7 @@ impl<'a> Decoder<'a> {
         let code = self.byte()?;
         match self.integer(code)?.map(usize::try_from) {
             Some(Ok(count)) => Ok(count),
-            _ => damaged("a count is no count"),
+            _ => damaged("a count is not a non-negative integer"),
         }
     }
 
@@ -170,7 +172,7 @@ impl<'a> Decoder<'a> {
                 self.forget();
                 self.value(depth + 1)
             }
-            _ => damaged(format!("no value begins with the byte {code:#04x}")),
+            _ => damaged(format!("invalid value code {code:#04x}")),
         }
     }
 
@@ -179,14 +181,15 @@ impl<'a> Decoder<'a> {
         self.tags.clear();
     }
 
-    /// A mark, a length and a checksum may stand between values; blocks have their own.
+    /// Skips a footer (magic number, length and checksum) and decodes the value after it. Blocks have their own
+    /// checksums.
     fn after_footer(&mut self, depth: usize) -> Read<Value> {
         self.take(3 + 4 + 4)?;
         self.forget();
         self.value(depth + 1)
     }
 
-    /// A value that is called by its number later on. Those inside it have higher ones.
+    /// Decodes a value and caches it. Cached values nested inside it get higher indexes.
     fn share(&mut self, depth: usize) -> Read<Value> {
         let number = self.shared.len();
         self.shared.push(None);
@@ -200,14 +203,14 @@ impl<'a> Decoder<'a> {
 
     fn called(&mut self, number: usize) -> Read<Value> {
         let Some(Some((value, bytes))) = self.shared.get(number).cloned() else {
-            return damaged(format!("value {number} is called for, which was not there before"));
+            return damaged(format!("reference to undefined cached value {number}"));
         };
         self.spend(bytes)?;
         Ok(value)
     }
 
-    /// Bytes in one piece or several. `first` is the code of a piece of no length; eight on from it are those of pieces that
-    /// are followed by more, and behind it of the last.
+    /// Reads a byte string in one or more chunks. `first` is the code of an empty chunk; `first + 8` marks a chunk that
+    /// is followed by more, and `first + 9` the last chunk.
     fn chunks(&mut self, code: u8, first: u8) -> Read<Vec<u8>> {
         const MORE: u8 = 8;
         let (mut code, mut all) = (code, Vec::new());
@@ -216,7 +219,7 @@ impl<'a> Decoder<'a> {
             let len = match kind {
                 0..MORE => usize::from(kind),
                 MORE | 9 => self.count()?,
-                _ => return damaged("a text or byte string goes on as something else"),
+                _ => return damaged("a chunked string continues with a value of another type"),
             };
             self.spend(len)?;
             all.extend_from_slice(self.take(len)?);
@@ -227,7 +230,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The elements of a list, to its end mark where their number is not told.
+    /// Decodes the elements of a list, up to its end marker if `count` is `None`.
     fn many(&mut self, count: Option<usize>, depth: usize) -> Read<Value> {
         const END: u8 = 0xfd;
         let mut items = Vec::new();
@@ -241,7 +244,7 @@ impl<'a> Decoder<'a> {
         Ok(Value::list(items))
     }
 
-    /// An array tells its length as a field of its own.
+    /// Decodes an array, whose length is a separate field.
     fn array(&mut self, depth: usize) -> Read<Value> {
         let count = self.count()?;
         self.many(Some(count), depth)
@@ -249,7 +252,7 @@ impl<'a> Decoder<'a> {
 
     fn tagged(&mut self, number: usize, depth: usize) -> Read<Value> {
         let Some((tag, fields)) = self.tags.get(number).cloned() else {
-            return damaged(format!("tag {number} is called for, which was not there before"));
+            return damaged(format!("reference to undefined tag {number}"));
         };
         self.structure(&tag, fields, depth)
     }
@@ -258,7 +261,9 @@ impl<'a> Decoder<'a> {
         if tag.ends_with("[]") {
             return self.array(depth);
         }
-        let Value::List(fields) = self.many(Some(fields), depth)? else { unreachable!("that is what it makes") };
+        let Value::List(fields) = self.many(Some(fields), depth)? else {
+            unreachable!("decode_list always returns a list")
+        };
         self.spend(size_of::<Value>() * fields.len())?;
         meaning(tag, &fields)
     }
@@ -267,11 +272,11 @@ impl<'a> Decoder<'a> {
 fn text(value: &Value) -> Read<&str> {
     match value.as_bytes().map(std::str::from_utf8) {
         Some(Ok(text)) => Ok(text),
-        _ => damaged("a name is no text"),
+        _ => damaged("a name is not a string"),
     }
 }
 
-/// Java writes a character beyond the first 65,536 as two halves.
+/// Decodes Java's modified UTF-8, which encodes a character above U+FFFF as a surrogate pair.
 fn from_java(bytes: Vec<u8>) -> Read<String> {
     let bytes = match String::from_utf8(bytes) {
         Ok(text) => return Ok(text),
@@ -284,15 +289,15 @@ fn from_java(bytes: Vec<u8>) -> Read<String> {
             0..0x80 => (u16::from(*first), 1),
             0xc0..0xe0 => (u16::from(*first & 0x1f) << 6 | low(0), 2),
             0xe0..0xf0 => (u16::from(*first & 0xf) << 12 | low(0) << 6 | low(1), 3),
-            _ => return damaged("a text is none"),
+            _ => return damaged("invalid string encoding"),
         };
         units.push(unit);
-        rest = rest.get(len..).ok_or(Wrong::Damaged("a text ends within a character".to_string()))?;
+        rest = rest.get(len..).ok_or(Wrong::Damaged("a string ends in the middle of a character".to_string()))?;
     }
-    String::from_utf16(&units).or_else(|_| damaged("half a character in a text"))
+    String::from_utf16(&units).or_else(|_| damaged("a string contains an unpaired surrogate"))
 }
 
-/// A number as Clojure reads it back.
+/// Returns the token that Clojure would print for a floating-point number.
 fn decimal(shown: &str) -> Value {
     Value::token(match shown {
         "NaN" => "##NaN",
@@ -302,13 +307,13 @@ fn decimal(shown: &str) -> Value {
     })
 }
 
-/// What a structure is in EDN.
+/// Converts a tagged structure to its EDN equivalent.
 fn meaning(tag: &str, fields: &[Value]) -> Read<Value> {
     Ok(match (tag, fields) {
         ("map", [Value::List(flat)]) => map(flat.as_chunks::<2>().0.to_vec(), flat.len() % 2 == 0)?,
         ("set" | "persistent-hash-set" | "persistent-sorted-set", [elements @ (Value::List(_) | Value::Absent)]) => {
             let elements = elements.items().unwrap_or_default().to_vec();
-            Value::set(elements).ok_or(Wrong::Damaged("a set has one element twice".to_string()))?
+            Value::set(elements).ok_or(Wrong::Damaged("a set has a duplicate element".to_string()))?
         }
         ("key", [space, name]) => word(":", space, name)?,
         ("sym", [space, name]) => word("", space, name)?,
@@ -319,7 +324,7 @@ fn meaning(tag: &str, fields: &[Value]) -> Read<Value> {
         ("uuid", [bytes]) => tagged("uuid", Value::text(&uuid(bytes.as_bytes().unwrap_or_default()))),
         ("byte" | "vec" | "atom", [inner]) => inner.clone(),
         ("map-entry", both) => Value::list(both.to_vec()),
-        // A tag of a map says only of what class it was.
+        // A record's tag only names its class, so keep just the map.
         ("record", [_, entries @ Value::Map(_)]) => entries.clone(),
         ("multiset", [Value::Map(counts)]) => repeated(counts)?,
         ("jepsen.history.Op", [index, time, kind, process, f, value, more]) => {
@@ -341,11 +346,11 @@ fn map(entries: Vec<[Value; 2]>, is_whole: bool) -> Read<Value> {
     match Value::map(entries) {
         Some(map) if is_whole => Ok(map),
         Some(_) => damaged("a map has a key without a value"),
-        None => damaged("a map has one key twice"),
+        None => damaged("a map has a duplicate key"),
     }
 }
 
-/// A form with its tag. A tag that could not be read back is part of the value as a text.
+/// Builds a tagged value. A tag that is not a valid EDN tag is stored as a string inside the value.
 fn tagged(tag: &str, inner: Value) -> Value {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./*+!?".contains(&byte);
     if tag.starts_with(|first: char| first.is_ascii_alphabetic()) && tag.bytes().all(is_plain) {
@@ -355,19 +360,21 @@ fn tagged(tag: &str, inner: Value) -> Value {
     }
 }
 
-/// A keyword or a symbol.
+/// Builds a keyword or a symbol.
 fn word(mark: &str, space: &Value, name: &Value) -> Read<Value> {
     let word = match space {
         Value::Absent => format!("{mark}{}", text(name)?),
         space => format!("{mark}{}/{}", text(space)?, text(name)?),
     };
-    // Clojure takes any text for a name. Such a one is no token of EDN, so it stays a text.
+    // Clojure allows any string as a name. One that is not a valid EDN token is kept as a string.
     let is_token = !word.contains(|byte: char| byte.is_whitespace() || ",;\"()[]{}\\".contains(byte));
     Ok(if is_token { Value::token(&word) } else { Value::text(&word) })
 }
 
 fn character(code: i64) -> Read<Value> {
-    let Some(character) = u32::try_from(code).ok().and_then(char::from_u32) else { return damaged("no character") };
+    let Some(character) = u32::try_from(code).ok().and_then(char::from_u32) else {
+        return damaged("invalid character code");
+    };
     Ok(Value::token(&match character {
         '\n' => "\\newline".to_string(),
         ' ' => "\\space".to_string(),
@@ -379,9 +386,11 @@ fn character(code: i64) -> Read<Value> {
     }))
 }
 
-/// An integer of any size: beyond 128 bits its bytes are its name.
+/// Converts a big integer. One that exceeds 128 bits is represented by its bytes in hex.
 fn big(digits: &Value) -> Read<Value> {
-    let Some(bytes) = digits.as_bytes().filter(|bytes| !bytes.is_empty()) else { return damaged("no digits") };
+    let Some(bytes) = digits.as_bytes().filter(|bytes| !bytes.is_empty()) else {
+        return damaged("a big integer has no digits");
+    };
     let is_negative = bytes[0] >= 0x80;
     if bytes.len() <= size_of::<i128>() {
         let number =
@@ -413,7 +422,7 @@ fn uuid(bytes: &[u8]) -> String {
     digits.collect()
 }
 
-/// The elements of a multiset, each as often as it is in there.
+/// Expands a multiset into a list, repeating each element by its count.
 fn repeated(counts: &[(Value, Value)]) -> Read<Value> {
     const REPEATED_MAX: usize = 1 << 20;
     let mut all = Vec::new();
@@ -422,7 +431,7 @@ fn repeated(counts: &[(Value, Value)]) -> Read<Value> {
             Value::Int(count @ 1..) if all.len() + *count as usize <= REPEATED_MAX => {
                 all.extend(std::iter::repeat_n(element.clone(), *count as usize));
             }
-            _ => return damaged("a multiset with an odd count"),
+            _ => return damaged("a multiset has an invalid or excessive count"),
         }
     }
     Ok(Value::list(all))

@@ -1,13 +1,15 @@
-//! Jepsen's EDN histories, and porcupine's key-value form of them.
+//! Parses Jepsen's EDN histories, and Porcupine's key-value variant of them.
 //!
 //! ```edn
 //! {:process 0, :type :invoke, :f :cas, :value [3 [1 2]], :time 3291485317, :index 0}
 //! {:process 0, :type :ok, :f :get, :key "4", :value "x 0 1 y"}
 //! ```
-//! One map after another, or in vectors or lists, or as the `:history` of a map. Every process but `:nemesis` is a
-//! client. A read that ended with nil says nothing (Knossos treats it so); in the key-value form it says "absent".
+//! The event maps may follow one another, be inside vectors or lists, or be the `:history` of a map. Every process
+//! except `:nemesis` is a client. A read that returned nil imposes no constraint, as in Knossos; in the key-value
+//! variant it means "absent".
 //!
-//! Our own exports begin with a comment that tells what EDN has no words for: `; quorate nil=absent failed-cas=mismatch`.
+//! A Quorate export starts with a comment that states the semantics that EDN cannot express:
+//! `; quorate nil=absent failed-cas=mismatch`.
 
 use std::borrow::Cow;
 
@@ -19,7 +21,7 @@ use crate::Value;
 use crate::format::print::EDN_MARK;
 use crate::history::{FailedCas, Kind, Level, Meaning, Time};
 
-/// Reads a file. The second is whether keys stand beside values, as in porcupine's form.
+/// Parses a file. Also returns whether the events have a separate key field, as in Porcupine's format.
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Result<(Joined, bool), ReadError> {
     let mut events = Events { found: Vec::new(), passed_over: 0, room };
     let mut reader = Reader::new(bytes);
@@ -37,16 +39,16 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
     Ok((join(found, form, options, room)?, has_keys))
 }
 
-/// What the first line of an export of ours tells.
+/// Applies the settings in the header comment of a Quorate export, if there is one.
 fn declared(bytes: &[u8], form: &mut Form) -> Result<(), ReadError> {
     let first = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let Some(told) = first.strip_prefix(EDN_MARK.as_bytes()) else { return Ok(()) };
-    let wrong = || ReadError::at(1, "an export of ours tells something that is not known here");
+    let wrong = || ReadError::at(1, "the header of this Quorate export has an unknown or malformed setting");
     let told = std::str::from_utf8(told).map_err(|_| wrong())?;
     let mut words = told.trim_start();
     while !words.is_empty() {
         let (name, rest) = words.split_once('=').ok_or_else(wrong)?;
-        // The value of init is a form and may hold spaces, so it stands at the end.
+        // The value of `init` is an EDN form that may contain spaces, so it always comes last.
         if name == "init" {
             let init = Reader::new(rest.as_bytes()).form()?.ok_or_else(wrong)?;
             form.meaning.init = init.value();
@@ -66,7 +68,7 @@ fn declared(bytes: &[u8], form: &mut Form) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// What a byte of text takes as a form, about.
+/// Approximate memory of parsed forms per byte of input.
 const FORM_BYTES: usize = 6;
 
 struct Events<'a, 'r> {
@@ -87,13 +89,13 @@ impl<'a> Events<'a, '_> {
             },
             Edn::Tagged(_, inner) => self.take(*inner, line)?,
             Edn::Many(forms) => forms.into_iter().try_for_each(|form| self.take(form, line))?,
-            _ => return Err(ReadError::at(line, "an event is a map")),
+            _ => return Err(ReadError::at(line, "an event must be a map")),
         }
         Ok(())
     }
 }
 
-/// Goes through the events one by one, inside vectors and lists too, without holding them all as forms.
+/// Parses the events one at a time, including those inside vectors and lists, without keeping all forms in memory.
 fn all_forms<'a>(reader: &mut Reader<'a>, events: &mut Events<'a, '_>) -> Result<(), ReadError> {
     let mut open: Vec<(u8, usize)> = Vec::new();
     loop {
@@ -117,7 +119,7 @@ fn all_forms<'a>(reader: &mut Reader<'a>, events: &mut Events<'a, '_>) -> Result
                 let form = reader.form()?;
                 match form.map(history_of) {
                     Some(Ok(history)) => {
-                        // All its events are held as forms before the first becomes an event.
+                        // Here all events are in memory as forms before the first is converted.
                         events.room.take((before - reader.rest().len()) * FORM_BYTES, line)?;
                         history.into_iter().try_for_each(|form| events.take(form, line))?;
                     }
@@ -134,7 +136,7 @@ fn all_forms<'a>(reader: &mut Reader<'a>, events: &mut Events<'a, '_>) -> Result
     }
 }
 
-/// The history that a map about a whole test holds.
+/// Extracts the `:history` of a map that describes a whole test. Returns any other form as the error.
 fn history_of(form: Edn<'_>) -> Result<Vec<Edn<'_>>, Edn<'_>> {
     let is_history = |(name, value): &(Edn<'_>, Edn<'_>)| {
         matches!(name, Edn::Keyword(name) if name == "history") && matches!(value, Edn::Many(_))
@@ -143,13 +145,13 @@ fn history_of(form: Edn<'_>) -> Result<Vec<Edn<'_>>, Edn<'_>> {
     match pairs.iter().position(is_history) {
         Some(at) => match pairs.into_iter().nth(at) {
             Some((_, Edn::Many(history))) => Ok(history),
-            _ => unreachable!("found above"),
+            _ => unreachable!("the entry was matched above"),
         },
         None => Err(Edn::Map(pairs)),
     }
 }
 
-/// One event; `None` for those of the nemesis.
+/// Converts a map to an event. Returns `None` for a nemesis event.
 pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Option<Event<'a>>, ReadError> {
     let wrong = |reason: String| ReadError::at(line, reason);
     let (mut process, mut phase, mut called, mut time, mut index) = (None, None, None, None, None);
@@ -183,7 +185,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
     let client = match process {
         Some(Edn::Keyword(name)) if name == "nemesis" => return Ok(None),
         None | Some(Edn::Nil) => return Err(wrong(":process is missing".to_string())),
-        // Process 1 is not process "1".
+        // Process 1 and process "1" are different, so keep the quotes.
         Some(Edn::Text(name)) if name.parse::<i64>().is_ok() => format!("{name:?}").into(),
         Some(process) => name_of(process),
     };
@@ -202,7 +204,7 @@ fn whole(form: Option<Edn<'_>>) -> Option<Time> {
     if let Some(Edn::Int(number)) = form { Some(number) } else { None }
 }
 
-/// The name of a client or key. A text that could be taken for another form keeps its quotes.
+/// Returns the name of a client or key: the text of a string or token, or the EDN of any other form.
 fn name_of(form: Edn<'_>) -> Cow<'_, str> {
     match form {
         Edn::Text(text) => text,
@@ -211,7 +213,7 @@ fn name_of(form: Edn<'_>) -> Cow<'_, str> {
     }
 }
 
-/// The word for what went wrong: of `[:timeout "after 5 s"]` the first says it.
+/// Returns the name of an error. For a vector such as `[:timeout "after 5 s"]`, that is its first element.
 fn word_for(error: &Edn<'_>) -> String {
     match error {
         Edn::Text(text) => text.to_string(),
@@ -220,7 +222,7 @@ fn word_for(error: &Edn<'_>) -> String {
     }
 }
 
-/// The micro-operations of a transaction, their names as texts.
+/// Converts the names of a transaction's micro-operations from keywords to strings.
 pub(crate) fn micro_operations(value: Value) -> Value {
     let Value::List(all) = &value else { return value };
     let named = all.iter().map(|micro| match micro {

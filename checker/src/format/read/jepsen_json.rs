@@ -1,6 +1,8 @@
-//! Jepsen's events as JSON: objects with `type`, `f`, `value`, `process`, and `time`, `index`, `error` where known.
+//! Parses Jepsen events in JSON: objects with `type`, `f`, `value` and `process`, and optionally `time`, `index` and
+//! `error`.
 //!
-//! One object a line, or in lists. Names may have the colon of a keyword (`":ok"`). They mean what Jepsen's EDN means.
+//! The objects may be one per line or inside lists. Names may keep a keyword's colon (`":ok"`). The semantics are those
+//! of Jepsen's EDN.
 
 use super::events::{Event, Form, Joined, More, Phase, join};
 use super::jepsen::micro_operations;
@@ -32,7 +34,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
     Ok(joined)
 }
 
-/// One event; `None` for those of the nemesis.
+/// Parses one event. Returns `None` for a nemesis event.
 fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, String> {
     let (mut process, mut phase, mut called) = (None, None, None);
     let (mut time, mut index, mut value) = (None, None, Value::Absent);
@@ -62,7 +64,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     })?;
     let client = match process {
         None | Some(Value::Absent) => return Err("\"process\" is missing".to_string()),
-        // Process 1 is not process "1".
+        // Process 1 and process "1" are different, so keep the quotes.
         Some(process) => match name_of(&process) {
             name if process.as_bytes().is_some() && name.parse::<i64>().is_ok() => format!("{name:?}"),
             name => name,
@@ -82,7 +84,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     Ok(Some(Event { line, client: client.into(), phase, kind, is_final, value, time, index, more }))
 }
 
-/// Names of micro-operations without the colon of a keyword.
+/// Strips the keyword colon from the names of micro-operations.
 fn named(value: Value) -> Value {
     let Value::List(all) = &value else { return value };
     let without_colon = |micro: &Value| match micro {
@@ -95,7 +97,7 @@ fn named(value: Value) -> Value {
     Value::list(all.iter().map(without_colon).collect())
 }
 
-/// A time or number, which some recorders write as `5.0` or as a text.
+/// Parses a time or index, which some recorders write as `5.0` or as a string.
 fn integer(value: &Value) -> Option<Time> {
     match value {
         Value::Int(number) => Some(*number),
@@ -111,7 +113,7 @@ fn name_of(value: &Value) -> String {
     }
 }
 
-/// The word for what went wrong: of a list the first says it.
+/// Returns the name of an error. For a list, that is its first element.
 fn word_for(error: &Value) -> String {
     match error {
         Value::List(parts) if !parts.is_empty() => word_for(&parts[0]),

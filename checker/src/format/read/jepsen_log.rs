@@ -1,13 +1,14 @@
-//! Jepsen's text: the `history.txt` of a test's folder, and logs of all years.
+//! Parses Jepsen's text formats: the `history.txt` of a test directory, and the logs of old and new versions.
 //!
 //! ```text
 //! 3   :invoke :write  2
 //! INFO  jepsen.util - 3   :ok :write  2
 //! INFO [2024-03-02 09:14:02,201] jepsen worker 2 - jepsen.util 2  :fail   :cas    [1 2]   :no-leader
 //! ```
-//! Process, type, call, value, and what went wrong, with tabs between them. A log holds much else, so lines that are no events are passed over;
-//! whatever may be one is read, or reading ends there. Times are positions. A read that saw nil saw that nothing was
-//! there; a failed compare-and-set found another value, unless its line says what else went wrong.
+//! The tab-separated fields are process, type, function, value and error. A log contains much else, so lines that are
+//! not events are skipped. A line that may be an event is either parsed or reported as an error. Event positions serve
+//! as times. A nil read means that the key was absent. A failed compare-and-set means a value mismatch, unless its line
+//! names another error.
 
 use super::edn::{Edn, Reader};
 use super::events::{Event, Form, Joined, More, Phase, join};
@@ -20,19 +21,19 @@ use crate::history::{Kind, Meaning};
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Result<Joined, ReadError> {
     let (mut events, mut passed_over) = (Vec::new(), 0);
     let mut begun: FastSet<&str> = FastSet::default();
-    // Without loggers' words before them, lines are events and nothing else.
+    // If the lines have no logger prefix, every line must be an event.
     let bare = is_bare(bytes);
     let mut told_error = false;
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let number = number as u64 + 1;
         match event(line, number, &begun)? {
             Line::Nothing if bare && !told_error && !line.trim_ascii().is_empty() => {
-                return Err(ReadError::at(number, "this is no event (column 1)"));
+                return Err(ReadError::at(number, "the line is not an event (column 1)"));
             }
             Line::Nothing if is_torn(line, bytes) => {
-                return Err(ReadError::at(number, "the file ends within an event"));
+                return Err(ReadError::at(number, "the file ends in the middle of an event"));
             }
-            // What follows an error may be more of it.
+            // The lines after an error may be its continuation.
             Line::Nothing => {}
             Line::Nemesis => {
                 told_error = true;
@@ -47,7 +48,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
         }
     }
     if events.is_empty() && passed_over == 0 && !is_log(bytes) {
-        return Err(ReadError::at(1, "no event in the whole log"));
+        return Err(ReadError::at(1, "the log contains no events"));
     }
     join(
         events,
@@ -57,20 +58,20 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
     )
 }
 
-/// Is the first line an event with nothing before it, as in `history.txt`?
+/// Returns whether the first line is an event without a logger prefix, as in `history.txt`.
 fn is_bare(text: &[u8]) -> bool {
     let first = text.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty()).unwrap_or_default();
     place(first).is_some_and(|(at, _)| first[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
 }
 
-/// Is this the last line of the text, cut off behind the name of the logger of events?
+/// Returns whether `line` is the last line of `text` and is an event that was truncated after the logger name.
 fn is_torn(line: &[u8], text: &[u8]) -> bool {
     let is_last = text.as_ptr_range().end == line.as_ptr_range().end;
     let is_event = |line: &str| line.split_once("jepsen.util").is_some_and(|(_, behind)| behind.contains('\t'));
     is_last && std::str::from_utf8(line).is_ok_and(is_event)
 }
 
-/// Is this a log of Jepsen's, whether or not it holds events?
+/// Returns whether the text is a Jepsen log, with or without events.
 pub(crate) fn is_log(text: &[u8]) -> bool {
     const LOGGERS: [&[u8]; 4] = [b"jepsen.core", b"jepsen.util", b"jepsen.cli", b"jepsen.db"];
     text.split(|byte| *byte == b'\n')
@@ -78,7 +79,7 @@ pub(crate) fn is_log(text: &[u8]) -> bool {
         .any(|line| LOGGERS.iter().any(|logger| line.windows(logger.len()).any(|window| window == *logger)))
 }
 
-/// Does some line look like an event?
+/// Returns whether some line looks like an event.
 pub(crate) fn has_events(text: &[u8]) -> bool {
     let begun = FastSet::default();
     text.split(|byte| *byte == b'\n')
@@ -91,10 +92,10 @@ enum Line<'a> {
     Event(&'a str, Event<'a>),
 }
 
-/// The words for the types of events.
+/// The event type keywords.
 const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 
-/// Where a type of event stands in a line as a word of its own.
+/// Finds an event type keyword that is a whole word of the line. Returns its offset and the keyword.
 fn place(line: &[u8]) -> Option<(usize, &'static str)> {
     let mut from = 0;
     while let Some(at) = line[from..].iter().position(|byte| *byte == b':') {
@@ -112,8 +113,8 @@ fn place(line: &[u8]) -> Option<(usize, &'static str)> {
     None
 }
 
-/// The type of what is built like an event, where it is none of the four: process, type and call between tabs, or behind
-/// the name of the logger of events.
+/// Returns the type of a line that is shaped like an event but has an unknown type. The process, type and function are
+/// either tab-separated or follow the name of the event logger.
 fn other_type(line: &[u8]) -> Option<&str> {
     let line = std::str::from_utf8(line).ok()?;
     let is_word = |word: &str| word.starts_with(':') && word.len() > 1 && !word.contains(char::is_whitespace);
@@ -131,8 +132,8 @@ fn other_type(line: &[u8]) -> Option<&str> {
     (process != ":nemesis" && is_word(phase) && is_word(called)).then_some(phase)
 }
 
-/// An event that stands in a line as a map of its own: at its begin, or behind the name of a logger. Maps further inside,
-/// and lines that are indented, are parts of what an analysis printed.
+/// Parses an event that is printed as a map, at the start of the line or directly after a logger name. Maps elsewhere
+/// in a line, and indented lines, are analysis output and are ignored.
 fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadError> {
     let has = |wanted: &[u8]| line.windows(wanted.len()).any(|window| window == wanted);
     if !has(b":process") || !has(b":type") {
@@ -150,7 +151,7 @@ fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadEr
     Ok(Some(super::jepsen::event(pairs, number)?.map_or(Line::Nemesis, |event| Line::Event("", event))))
 }
 
-/// Does what follows this part of a line stand for itself? Tags belong to it.
+/// Returns whether a map that follows the text `before` is a top-level form of its line. Tags are part of the map.
 fn is_own(before: &str) -> bool {
     let is_logger = |word: &str| word == "-" || word.contains('.') && !word.starts_with(':');
     let last = before.split_whitespace().rev().find(|word| !word.starts_with('#'));
@@ -163,7 +164,7 @@ fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<
     }
     let Some((at, phase)) = place(line) else {
         return match other_type(line) {
-            Some(name) => Err(ReadError::at(number, format!("unknown type of event {name}"))),
+            Some(name) => Err(ReadError::at(number, format!("unknown event type {name}"))),
             None => Ok(Line::Nothing),
         };
     };
@@ -171,7 +172,7 @@ fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<
         let column = String::from_utf8_lossy(&line[..at]).chars().count() + 1;
         ReadError::at(number, format!("{reason} (column {column})"))
     };
-    let text = std::str::from_utf8(line).map_err(|error| wrong(error.valid_up_to(), "not UTF-8".to_string()))?;
+    let text = std::str::from_utf8(line).map_err(|error| wrong(error.valid_up_to(), "invalid UTF-8".to_string()))?;
     let process = process_before(&text[..at]);
     let behind = at + phase.len();
     let called = text[behind..].split_ascii_whitespace().next().unwrap_or_default();
@@ -181,14 +182,14 @@ fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<
     if process == ":nemesis" {
         return Ok(Line::Nemesis);
     }
-    // A completion without an invocation is no event, so other lines that hold such a word are none either.
+    // A completion needs an invocation, so other lines that happen to contain a type keyword are not events.
     let may_be_event = begins || begun.contains(process) || kind.is_some() && called.starts_with(':');
     if !may_be_event || !begins && kind.is_none() && !called.starts_with([':', '"']) {
         return Ok(Line::Nothing);
     }
     let Some(kind) = kind else { return Err(wrong(called_at, format!("unknown operation {called}"))) };
     if process.is_empty() {
-        return Err(wrong(at, "an event without its process".to_string()));
+        return Err(wrong(at, "the event has no process".to_string()));
     }
     let mut reader = Reader::of_line(line, called_at + called.len(), number);
     let value = reader.form()?.unwrap_or(Edn::Nil).value();
@@ -196,7 +197,7 @@ fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<
     let value = if kind == Kind::Txn { micro_operations(value) } else { value };
     let more =
         (!error.is_empty()).then(|| Box::new(More { error: Some(first_word(error).to_string()), ..More::default() }));
-    let phase = Phase::from_name(&phase[1..]).expect("one of the four");
+    let phase = Phase::from_name(&phase[1..]).expect("the keyword is one of the four event types");
     let client = process.into();
     Ok(Line::Event(
         process,
@@ -204,8 +205,8 @@ fn event<'a>(line: &'a [u8], number: u64, begun: &FastSet<&str>) -> Result<Line<
     ))
 }
 
-/// The process of an event, from what stands before its type: behind the name of a logger the last word, else all of the
-/// field, which may be a name of several words.
+/// Extracts the process from the text before the event type. After a logger name it is the last word; otherwise it is
+/// the whole field, which may contain spaces.
 fn process_before(text: &str) -> &str {
     let field = text.strip_suffix('\t').map_or("", |field| field.rsplit('\t').next().unwrap_or_default());
     let is_logged = field.contains(" - ") || field.contains("jepsen.") || field.contains("INFO") || field.contains(']');
@@ -216,7 +217,7 @@ fn process_before(text: &str) -> &str {
     }
 }
 
-/// Of `[:timeout "after 5 s"]` the first word says it.
+/// Returns the name of an error. For a vector such as `[:timeout "after 5 s"]`, that is its first word.
 fn first_word(error: &str) -> &str {
     let inside = error.trim_start_matches('[');
     if inside.len() == error.len() { error } else { inside.split([' ', ',', ']']).next().unwrap_or(error) }

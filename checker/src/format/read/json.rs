@@ -1,4 +1,5 @@
-//! A scanner for one flat JSON object per line, made for speed: no tree, no copy of what has no escapes.
+//! A fast scanner for flat JSON objects, one per line. It builds no tree, and does not copy strings that have no
+//! escapes.
 
 use std::borrow::Cow;
 
@@ -6,13 +7,13 @@ use crate::Value;
 use crate::format::base64::decode_base64;
 use crate::history::value::plain_decimal;
 
-/// Nesting deeper than this is refused, so that hostile input cannot exhaust the stack.
+/// Maximum nesting depth, so that hostile input cannot overflow the stack.
 const DEPTH_MAX: usize = 16;
-/// `{"fill":..,"len":..}` is kept as two numbers, so any length is harmless; this is a bound on sense.
+/// Sanity limit on the length of `{"fill":..,"len":..}`. It is stored as two numbers, so its length costs no memory.
 const FILL_BYTES_MAX: i64 = 1 << 30;
 
-/// Marks the bytes of a word that end a string or cannot stand in it as they are: quotes, backslashes, control
-/// characters. Only the lowest mark is always true.
+/// Sets the top bit of each byte in `word` that ends a string or needs escaping: quotes, backslashes and control
+/// characters. Only the lowest set bit is reliable.
 #[inline]
 fn stops(word: [u8; 8]) -> u64 {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
@@ -24,7 +25,7 @@ fn stops(word: [u8; 8]) -> u64 {
     (quote | backslash | below(word, b' ')) & TOPS
 }
 
-/// Where the first byte lies that [`stops`] would mark.
+/// Returns the offset of the first byte that [`stops`] would flag.
 fn first_stop(text: &[u8]) -> Option<usize> {
     let (words, rest) = text.as_chunks::<8>();
     if let Some(at) = words.iter().position(|word| stops(*word) != 0) {
@@ -34,7 +35,7 @@ fn first_stop(text: &[u8]) -> Option<usize> {
     Some(words.len() * 8 + stop)
 }
 
-/// A position in a line.
+/// A cursor within one line.
 pub(crate) struct Scanner<'a> {
     line_bytes: usize,
     rest: &'a [u8],
@@ -42,18 +43,19 @@ pub(crate) struct Scanner<'a> {
 
 type Scan<T> = Result<T, String>;
 
-/// What the first object of a text tells about its form.
+/// What the field names of a text's first object imply about its format.
 pub(crate) struct FirstNames {
-    /// Has it the fields of Jepsen's events?
+    /// Whether it has the fields of a Jepsen event.
     pub(crate) is_event: bool,
 }
 
-/// The first JSON object of a text that begins with one, or with a list of them; `None` where it is none.
+/// Classifies the first object of a text that starts with a JSON object or a list of them. Returns `None` for any other
+/// text.
 pub(crate) fn first_names(text: &[u8]) -> Option<FirstNames> {
     let inside = text.iter().position(|byte| !matches!(byte, b'[' | b' ' | b'\t' | b'\r' | b'\n'))?;
     let object = &text[inside..];
     if object.first() != Some(&b'{') {
-        // An empty list is one in every form.
+        // An empty list looks the same in every format.
         return None;
     }
     let (mut names, mut scanner) = (Vec::new(), Scanner::new(object));
@@ -66,16 +68,16 @@ pub(crate) fn first_names(text: &[u8]) -> Option<FirstNames> {
     }
     let has = |wanted: &str| names.iter().any(|name| name == wanted.as_bytes());
     let is_ours = has("inv") || has("invoke") || has("ret") || has("return") || has("quorate_history") || has("p");
-    // An object that is cut off or damaged is still one.
+    // A truncated or damaged object is still classified.
     let is_event = !is_ours && (has("type") || has("process") || read.is_err() && has("index"));
     Some(FirstNames { is_event })
 }
 
-/// Is the first object about a whole test, with its history under that name?
+/// Returns whether the first object describes a whole test, with a `history` field.
 pub(crate) fn holds_history(text: &[u8]) -> bool {
     let mut found = false;
     let mut scanner = Scanner::new(text.trim_ascii_start());
-    // An object that goes on behind what was looked at ends as an error, its names known.
+    // An object that extends past the inspected prefix fails to parse, but the names seen so far are enough.
     let _ = scanner.object(|scanner, name| {
         found |= name == b"history";
         scanner.skip_value()
@@ -83,7 +85,7 @@ pub(crate) fn holds_history(text: &[u8]) -> bool {
     found
 }
 
-/// Blanks what stands around that history, so that lines and columns stay what they are.
+/// Replaces everything around the `history` value with spaces, which preserves line and column numbers.
 pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
     let begin = text.len() - text.trim_ascii_start().len();
     let mut inside = None;
@@ -93,7 +95,7 @@ pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
         let from = scanner.passed();
         scanner.skip_value()?;
         if name == b"history" && inside.replace(begin + from..begin + scanner.passed()).is_some() {
-            return Err("\"history\" is told twice".to_string());
+            return Err("\"history\" appears twice".to_string());
         }
         Ok(())
     })?;
@@ -103,7 +105,7 @@ pub(crate) fn unwrap_history(text: &mut [u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Does each line hold an object of its own, as far as can be seen?
+/// Returns whether the inspected prefix appears to have one object per line.
 pub(crate) fn is_one_a_line(begin: &[u8]) -> bool {
     if begin.contains(&b'\r') && !begin.contains(&b'\n') {
         return false;
@@ -114,11 +116,12 @@ pub(crate) fn is_one_a_line(begin: &[u8]) -> bool {
         Some(line) if line.len() < begin.len() || begin.len() < super::RECOGNISED_BYTES => {
             let mut scanner = Scanner::new(line);
             let read = scanner.object(|scanner, _| scanner.skip_value());
-            // A line that is wrong shall be named as a line, unless it goes on on the next.
+            // Treat an invalid line as a line of its own, so that the error names it, unless the object continues on
+            // the next line.
             read.is_ok()
                 || line.first() == Some(&b'{') && (line.ends_with(b"}") || !begin.trim_ascii().contains(&b'\n'))
         }
-        // One line that is longer than what was looked at.
+        // A single line that is longer than the inspected prefix.
         first => first.is_some_and(|line| line.first() == Some(&b'{')),
     }
 }
@@ -128,18 +131,18 @@ impl<'a> Scanner<'a> {
         Scanner { line_bytes: line.len(), rest: line }
     }
 
-    /// How many bytes were passed.
+    /// Returns the number of bytes consumed.
     pub(crate) fn passed(&self) -> usize {
         self.line_bytes - self.rest.len()
     }
 
-    /// The reason with its column, where it has none.
+    /// Appends the current column to `reason`, unless it already names one.
     #[cold]
     pub(crate) fn placed(&self, reason: String) -> String {
         if reason.contains(" column ") { reason } else { format!("{reason} (near column {})", self.passed() + 1) }
     }
 
-    /// The next byte, or 0 at the end.
+    /// Returns the next byte, or 0 at the end.
     #[inline]
     fn peek(&self) -> u8 {
         self.rest.first().copied().unwrap_or(0)
@@ -196,7 +199,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Calls `field` with the name of each field, which must read its value.
+    /// Parses an object, calling `field` with each field's name. The callback must consume the value.
     #[inline(always)]
     pub(crate) fn object(&mut self, mut field: impl FnMut(&mut Self, &[u8]) -> Scan<()>) -> Scan<()> {
         self.expect(b'{')?;
@@ -208,12 +211,12 @@ impl<'a> Scanner<'a> {
         loop {
             let longer;
             let name = match self.rest {
-                // Most names have one letter or three.
+                // Fast path: most names have one or three letters.
                 [b'"', b'a'..=b'z', b'"', b':', ..] => self.skipped(1),
                 [b'"', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', b'"', b':', ..] => self.skipped(3),
                 _ => {
                     self.skip_space();
-                    // A comma that somebody left behind the last field.
+                    // Accept a trailing comma after the last field.
                     if self.peek() == b'}' {
                         self.pass(1);
                         return Ok(());
@@ -236,7 +239,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A name of so many letters, passed over with its quotes and its colon.
+    /// Consumes a field name of `letters` letters, with its quotes and colon, and returns the name.
     #[inline]
     fn skipped(&mut self, letters: usize) -> &'a [u8] {
         let (name, rest) = self.rest.split_at(letters + 3);
@@ -246,7 +249,7 @@ impl<'a> Scanner<'a> {
 
     pub(crate) fn end(&mut self) -> Scan<()> {
         self.skip_space();
-        // As in a list whose brackets stand on lines of their own.
+        // Accept a trailing comma, as in a list whose brackets are on lines of their own.
         if self.peek() == b',' {
             self.pass(1);
             self.skip_space();
@@ -256,7 +259,7 @@ impl<'a> Scanner<'a> {
 
     #[inline(always)]
     pub(crate) fn string(&mut self) -> Scan<Cow<'a, [u8]>> {
-        // Most texts are shorter than a word.
+        // Fast path: most strings are shorter than a machine word.
         if let [b'"', text @ ..] = self.rest
             && let Some(word) = text.first_chunk()
         {
@@ -283,7 +286,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The rest of a string in which something is escaped.
+    /// Parses the rest of a string that contains escapes.
     #[cold]
     fn escaped(&mut self) -> Scan<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -325,7 +328,7 @@ impl<'a> Scanner<'a> {
                 bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 return Ok(());
             }
-            _ => return Err("an unknown escape in a string".to_string()),
+            _ => return Err("unknown escape in a string".to_string()),
         };
         bytes.push(plain);
         Ok(())
@@ -333,14 +336,14 @@ impl<'a> Scanner<'a> {
 
     fn hex4(&mut self) -> Scan<u32> {
         let digits = self.rest.get(..4).and_then(|digits| std::str::from_utf8(digits).ok());
-        let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("a bad \\u escape")?;
+        let code = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("invalid \\u escape")?;
         self.pass(4);
         Ok(code)
     }
 
     #[inline]
     pub(crate) fn integer(&mut self) -> Scan<i64> {
-        /// So many digits fit whatever they are.
+        /// Any number with at most this many digits fits in an `i64`.
         const DIGITS_SAFE: usize = 18;
         self.skip_space();
         let sign = usize::from(self.peek() == b'-');
@@ -354,7 +357,7 @@ impl<'a> Scanner<'a> {
         }
         let (text, rest) = self.rest.split_at(at);
         if at - sign > DIGITS_SAFE {
-            let number = std::str::from_utf8(text).expect("ascii").parse();
+            let number = std::str::from_utf8(text).expect("the token is ASCII").parse();
             self.rest = rest;
             return number.map_err(|_| "a number is out of range".to_string());
         }
@@ -374,9 +377,11 @@ impl<'a> Scanner<'a> {
         null
     }
 
-    /// Any JSON value as a [`Value`]; `{"b64":..}` and `{"fill":..,"len":..}` are byte strings, `{"set":[..]}` is a set,
-    /// `{"map":[[name,value],..]}` a map with any names, `{"edn":".."}` a token that JSON has not, `{"any":1}` a read that
-    /// did not say what it saw.
+    /// Parses any JSON value as a [`Value`].
+    ///
+    /// Some objects are special: `{"b64":..}` and `{"fill":..,"len":..}` are byte strings, `{"set":[..]}` is a set,
+    /// `{"map":[[name,value],..]}` is a map with arbitrary keys, `{"edn":".."}` is a token that JSON cannot express,
+    /// and `{"any":1}` is a read that did not report its value.
     pub(crate) fn value(&mut self) -> Scan<Value> {
         self.nested_value(0)
     }
@@ -409,11 +414,11 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A list: `each` passes over one of its values.
+    /// Parses a list, calling `each` to consume every element.
     fn list(&mut self, mut each: impl FnMut(&mut Self) -> Scan<()>) -> Scan<()> {
         self.pass(1);
         self.skip_space();
-        // A comma that somebody left behind the last value is one, too.
+        // A trailing comma after the last element is accepted.
         while self.peek() != b']' {
             each(self)?;
             self.skip_space();
@@ -428,7 +433,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Passes over any JSON value.
+    /// Skips any JSON value.
     pub(crate) fn skip_value(&mut self) -> Scan<()> {
         self.skip_nested(0)
     }
@@ -447,24 +452,24 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// `true`, `false`, or a number that is not an integer.
+    /// Parses `true`, `false`, or a number that is not an `i64`.
     fn token(&mut self) -> Scan<Value> {
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
         let token = &self.rest[..self.rest.iter().position(|byte| !is_part(byte)).unwrap_or(self.rest.len())];
-        let text = std::str::from_utf8(token).expect("ascii");
+        let text = std::str::from_utf8(token).expect("the token is ASCII");
         let number =
             text.starts_with(|first: char| first.is_ascii_digit() || first == '-') && text.parse::<f64>().is_ok();
         if !number && !matches!(text, "true" | "false") {
             return Err(self.wrong("a value"));
         }
         self.rest = &self.rest[token.len()..];
-        // In JSON a number has no kinds: 1.0 is 1.
+        // JSON has only one number type, so 1.0 equals 1.
         let plain = plain_decimal(text);
         let whole = plain.strip_suffix(".0").and_then(|whole| whole.parse().ok());
         Ok(whole.map_or_else(|| Value::token(&plain), Value::integer))
     }
 
-    /// An object: a map, or one of the forms in which values are written that JSON has not.
+    /// Parses an object as a map, or as one of the special encodings of values that JSON cannot express.
     fn object_value(&mut self, depth: usize) -> Scan<Value> {
         let mut entries = Vec::new();
         self.object(|scanner, name| {
@@ -476,15 +481,15 @@ impl<'a> Scanner<'a> {
         match entries.as_slice() {
             [(_, Value::Int(1))] if named(&entries[0], "any") => return Ok(Value::Any),
             [(_, text)] if named(&entries[0], "b64") => {
-                let text = text.as_bytes().ok_or("\"b64\" is a text")?;
+                let text = text.as_bytes().ok_or("\"b64\" must be a string")?;
                 return decode_base64(text).map(|bytes| Value::bytes(&bytes));
             }
             [(_, Value::List(items))] if named(&entries[0], "set") => {
-                return Value::set(items.to_vec()).ok_or_else(|| "a set has one element twice".to_string());
+                return Value::set(items.to_vec()).ok_or_else(|| "a set has a duplicate element".to_string());
             }
             [(_, token)] if named(&entries[0], "edn") => {
                 let token = token.as_bytes().and_then(|token| std::str::from_utf8(token).ok());
-                return token.map(Value::token).ok_or_else(|| "\"edn\" is a text".to_string());
+                return token.map(Value::token).ok_or_else(|| "\"edn\" must be a string".to_string());
             }
             [(_, Value::List(pairs))] if named(&entries[0], "map") => entries = entries_of(pairs)?,
             [one, other] if named(one, "fill") && named(other, "len") => {
@@ -492,20 +497,20 @@ impl<'a> Scanner<'a> {
                     (Value::Int(byte @ 0..=255), Value::Int(len @ 0..=FILL_BYTES_MAX)) => {
                         Ok(Value::Fill { byte: *byte as u8, len: *len as u32 })
                     }
-                    _ => Err("a value in short form is {\"fill\":0..255,\"len\":..}".to_string()),
+                    _ => Err("a fill value must have the form {\"fill\":0..255,\"len\":..}".to_string()),
                 };
             }
             _ => {}
         }
-        Value::map(entries).ok_or_else(|| "an object has one name twice".to_string())
+        Value::map(entries).ok_or_else(|| "an object has a duplicate field name".to_string())
     }
 }
 
-/// The entries of a map whose names are no texts.
+/// Converts the pairs of a `"map"` encoding, whose keys need not be strings, to map entries.
 fn entries_of(pairs: &[Value]) -> Scan<Vec<(Value, Value)>> {
     let pair = |pair: &Value| match pair {
         Value::List(both) if both.len() == 2 => Ok((both[0].clone(), both[1].clone())),
-        _ => Err("\"map\" is a list of pairs".to_string()),
+        _ => Err("\"map\" must be a list of pairs".to_string()),
     };
     pairs.iter().map(pair).collect()
 }

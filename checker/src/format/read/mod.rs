@@ -1,7 +1,7 @@
-//! Readers: from bytes of a named or recognised format to a [`History`].
+//! History parsers: convert bytes in a named or auto-detected format into a [`History`].
 //!
-//! A reader either understands a file wholly or says which line it did not understand; a history is never judged by
-//! the half that could be read.
+//! A parser either accepts the whole file or reports the line that it cannot parse. A partly parsed history is never
+//! checked.
 
 mod archive;
 mod clock_time;
@@ -31,40 +31,40 @@ pub(crate) use folder::history_in;
 pub(crate) use limits::{Room, give_back_aside};
 pub use stream::{StreamReport, check_stream};
 
-/// Why a history could not be read. Nothing of it was judged.
+/// The reason a history could not be read. None of it was checked.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// A line does not mean anything in this format.
+    /// A line is not valid in this format.
     #[error("{}{reason}", place(*line))]
     Line {
-        /// Counted from 1; 0 where no line is at fault.
+        /// The 1-based line number, or 0 if the error has no particular line.
         line: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
-    /// There is more than may be held in memory. Nothing is known about the history.
-    #[error("{}the history needs more than the {bytes_max} bytes that it may", place(*line))]
+    /// The history exceeds the memory budget. There is no verdict.
+    #[error("{}the history exceeds the memory budget of {bytes_max} bytes", place(*line))]
     Memory {
-        /// The line that did not fit, counted from 1; 0 where it is not known.
+        /// The 1-based line at which the budget was exceeded, or 0 if it is unknown.
         line: u64,
-        /// [`crate::Budget::bytes`].
+        /// The memory budget, [`crate::Budget::bytes`].
         bytes_max: usize,
     },
-    /// Whoever waited wanted an answer by now: the time was over, or a signal came. Nothing is known about the history.
-    #[error("the reading was ended by {0}")]
+    /// Reading was interrupted by the time limit or by a signal. There is no verdict.
+    #[error("reading was stopped by {0}")]
     Ended(&'static str),
-    /// The bytes could not be had.
+    /// The input could not be read.
     #[error("{0}")]
     Io(io::Error),
 }
 
-/// An end on its way through whatever unpacks the bytes.
+/// An interruption, wrapped in an I/O error so that it can pass through the decompressors.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the reading was ended by {0}")]
+#[error("reading was stopped by {0}")]
 pub(crate) struct EndedBy(pub(crate) &'static str);
 
 impl EndedBy {
-    /// Is it this that an input gave up for?
+    /// Returns the interruption inside `error`, if there is one.
     fn of(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
@@ -86,16 +86,16 @@ impl ReadError {
     }
 }
 
-/// The forms of histories that can be read.
+/// The supported history formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
-    /// Our own: one JSON object a line.
+    /// The native format: one JSON object per line.
     Jsonl,
     /// Jepsen's EDN.
     JepsenEdn,
     /// Jepsen's events as JSON.
     JepsenJson,
-    /// Jepsen's text: logs and `history.txt`.
+    /// Jepsen's text formats: logs and `history.txt`.
     JepsenLog,
     /// Porcupine's key-value EDN.
     PorcupineKv,
@@ -107,7 +107,7 @@ impl Format {
     const ALL: [Format; 6] =
         [Format::Jsonl, Format::JepsenEdn, Format::JepsenJson, Format::JepsenLog, Format::PorcupineKv, Format::Csv];
 
-    /// The name used on the command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Format::Jsonl => "jsonl",
@@ -119,12 +119,12 @@ impl Format {
         }
     }
 
-    /// The format of that name; `auto` is none.
+    /// Parses a format name. Returns `None` for `auto` and for unknown names.
     pub fn from_name(name: &str) -> Option<Self> {
         Format::ALL.into_iter().find(|format| format.name() == name)
     }
 
-    /// The format that the first bytes of a file suggest.
+    /// Detects the format from the first bytes of a file.
     pub fn recognise(begin: &[u8]) -> Option<Self> {
         let text = text::data_begin(begin);
         match text.first()? {
@@ -142,17 +142,17 @@ impl Format {
     }
 }
 
-/// How a read that ended with nil is taken.
+/// How a read that returned nil is interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NilReads {
-    /// It did not say what it saw, as Knossos has it.
+    /// The read did not report its value, as in Knossos.
     Any,
-    /// It saw that nothing was there.
+    /// The read observed that the key was absent.
     Absent,
 }
 
 impl NilReads {
-    /// The other way.
+    /// Returns the other interpretation.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -161,7 +161,7 @@ impl NilReads {
         }
     }
 
-    /// What such a read shows.
+    /// Returns the value that such a read is given.
     pub(crate) fn value(self) -> Value {
         match self {
             NilReads::Any => Value::Any,
@@ -169,7 +169,7 @@ impl NilReads {
         }
     }
 
-    /// In words.
+    /// Returns the interpretation as text for the report.
     pub(crate) fn words(self) -> &'static str {
         match self {
             NilReads::Any => "any value",
@@ -178,65 +178,66 @@ impl NilReads {
     }
 }
 
-/// What orders the events of forms that record events.
+/// How events are ordered in formats that record invocations and completions separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// Their own order, or that of their numbers: it breaks ties of equal times.
+    /// By their position in the file, or by their indexes. This also orders events with equal times.
     #[default]
     Events,
-    /// Their times alone, for files merged from several recorders: what has one time is concurrent.
+    /// By time only, so that events with equal times are concurrent. Use this for files merged from multiple recorders.
     Times,
 }
 
-/// How keys are told apart where a value may hold its key.
+/// How keys are identified in formats where the value may contain the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Keys {
-    /// Values are `[k v]` where every invocation holds a vector of two: reads `[k nil]`, swaps `[k [old new]]`.
+    /// Values are `[k v]` tuples if every invocation has a two-element vector: `[k nil]` for reads, `[k [old new]]` for
+    /// swaps.
     #[default]
     Auto,
-    /// Values are `[k v]`.
+    /// Values are always `[k v]` tuples.
     Tuples,
-    /// There is one key, whatever values look like.
+    /// There is a single key, whatever the values look like.
     One,
 }
 
-/// How to read.
+/// Options for parsing a history.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOptions {
-    /// The format, if not by content.
+    /// The format. By default it is detected from the content.
     pub format: Option<Format>,
-    /// The columns of CSV, if not by the first row.
+    /// The CSV column names. By default they are taken from the first row.
     pub columns: Option<String>,
-    /// What orders events, if not what an export of ours says.
+    /// How events are ordered. By default, as stated in the header of a Quorate export, if there is one.
     pub order: Option<Order>,
-    /// How nil reads are taken, if not as the form has it.
+    /// How nil reads are interpreted. By default, as is usual for the format.
     pub nil: Option<NilReads>,
-    /// How keys are told apart.
+    /// How keys are identified.
     pub keys: Keys,
 }
 
-/// A history and the form it came in.
+/// A parsed history and its source format.
 #[derive(Debug)]
 pub struct Recorded {
-    /// What was recorded.
+    /// The history.
     pub history: History,
-    /// In which form.
+    /// The source format.
     pub format: Format,
-    /// What was guessed or passed over in reading it, each in a few words.
+    /// Short notes on anything that the parser inferred or skipped.
     pub notes: Vec<String>,
-    /// How reads that ended with nil were taken, where the form leaves that open.
+    /// How nil reads were interpreted, if the format leaves that open.
     pub nil: Option<NilReads>,
 }
 
 impl Recorded {
-    /// How to judge it unless the caller knows better: what keys hold at first, and what a failed compare-and-set tells,
-    /// differ from form to form. The history alone does not say it.
+    /// Returns the default checker options for this history. The initial value and the meaning of a failed
+    /// compare-and-set depend on the format, and cannot be derived from the operations.
     pub fn options(&self) -> Options {
         let meaning = self.history.meaning().clone();
         Options { init: meaning.init, failed_cas: meaning.failed_cas, ..Options::default() }
     }
 
-    /// How many reads ended with nil.
+    /// Returns the number of reads that returned nil.
     pub(crate) fn nil_reads(&self) -> usize {
         let Some(taken) = self.nil.map(NilReads::value) else { return 0 };
         let of_steps = |txn: &Operation| steps(txn).iter().filter(|step| shows(step, &taken)).count();
@@ -244,15 +245,15 @@ impl Recorded {
         self.history.operations().iter().map(count).sum()
     }
 
-    /// Takes nil reads inside of transactions as the form has them. Levels of transactions have a meaning of their own for
-    /// them, the initial value.
+    /// Applies the format's interpretation of nil to reads inside transactions. The isolation level checks do not use
+    /// this, because they treat nil as the initial value.
     pub(crate) fn take_nil_of_steps(&mut self) {
         if self.nil == Some(NilReads::Any) {
             take_nil(&mut self.history, NilReads::Absent, NilReads::Any);
         }
     }
 
-    /// The same history with its nil reads taken that way.
+    /// Returns a copy of the history with its nil reads interpreted as `to`.
     pub(crate) fn with_nil_as(&self, to: NilReads) -> History {
         let mut history = self.history.clone();
         if let Some(from) = self.nil {
@@ -262,7 +263,7 @@ impl Recorded {
     }
 }
 
-/// The micro-operations of a transaction that was acknowledged.
+/// Returns the micro-operations of a committed transaction, or nothing for any other operation.
 fn steps(call: &Operation) -> &[Value] {
     if call.kind == Kind::Txn && call.outcome == Outcome::Ok { call.value.items().unwrap_or_default() } else { &[] }
 }
@@ -291,25 +292,25 @@ fn take_nil(history: &mut History, from: NilReads, to: NilReads) {
     }
 }
 
-/// The name of a value that is no text, whole and without doubt.
+/// Returns a complete and unambiguous name for a value that is not a string.
 pub(crate) fn whole_name(value: &Value) -> String {
     crate::format::print::edn(value)
 }
 
-/// Bytes that are looked at to recognise a format.
+/// Number of leading bytes used to detect the format.
 const RECOGNISED_BYTES: usize = 64 << 10;
 
-/// Reads a history. `format` and `columns` (for CSV) may be left to the content.
+/// Reads a history. If `format` or `columns` (for CSV) is `None`, it is detected from the content.
 pub fn read(input: impl Read, format: Option<Format>, columns: Option<&str>) -> Result<Recorded, ReadError> {
     read_with(input, &ReadOptions { format, columns: columns.map(str::to_string), ..ReadOptions::default() })
 }
 
-/// Reads a history as asked.
+/// Reads a history with the given options.
 pub fn read_with(input: impl Read, options: &ReadOptions) -> Result<Recorded, ReadError> {
     read_within(input, options, &mut Room::endless())
 }
 
-/// The same, if it fits into the room.
+/// Like `read_with`, but fails if the history exceeds the given limits.
 pub(crate) fn read_within(input: impl Read, options: &ReadOptions, room: &mut Room) -> Result<Recorded, ReadError> {
     let mut notes = Vec::new();
     let mut input = archive::unpacked(Box::new(input), &mut notes, room)?;
@@ -326,17 +327,17 @@ pub(crate) fn read_within(input: impl Read, options: &ReadOptions, room: &mut Ro
     let mut bytes = read_whole(&mut input, room)?;
     let recognised = if is_test {
         json::unwrap_history(&mut bytes).map_err(|reason| ReadError::at(1, reason))?;
-        notes.push("the \"history\" of a test".to_string());
+        notes.push("read the \"history\" field of a test".to_string());
         options.format.or_else(|| Format::recognise(&bytes))
     } else {
         recognised
     };
-    // What stands around the data may be longer than what was looked at.
+    // The text before the data may be longer than the prefix used for detection.
     let format = recognised.or_else(|| Format::recognise(&bytes));
     if format.is_none() && text::data_begin(&bytes).is_empty() {
         return Ok(finished(History::new(), Format::Jsonl, notes, options));
     }
-    let format = format.ok_or_else(|| ReadError::at(1, "this is no history in a form known here"))?;
+    let format = format.ok_or_else(|| ReadError::at(1, "the input is not a history in any supported format"))?;
     let bytes = text::data(&bytes, format, &mut notes)?;
     let (joined, format) = match format {
         Format::Jsonl => {
@@ -360,7 +361,7 @@ pub(crate) fn read_within(input: impl Read, options: &ReadOptions, room: &mut Ro
     Ok(Recorded { history: joined.history, format, notes, nil: Some(joined.nil) })
 }
 
-/// A history of a form that has a word for "nothing was there".
+/// Completes a history whose format has an explicit representation of an absent value.
 fn finished(mut history: History, format: Format, notes: Vec<String>, options: &ReadOptions) -> Recorded {
     if options.nil == Some(NilReads::Any) {
         take_nil(&mut history, NilReads::Absent, NilReads::Any);
@@ -368,18 +369,18 @@ fn finished(mut history: History, format: Format, notes: Vec<String>, options: &
     Recorded { history, format, notes, nil: options.nil }
 }
 
-/// Reads a history in our own form, one JSON object a line.
+/// Reads a history in the native format, one JSON object per line.
 pub fn read_jsonl(input: impl Read) -> Result<History, ReadError> {
     jsonl::read(input, Order::Events, &mut Room::endless()).map(|read| read.history)
 }
 
-/// What was read of a form that is no list of events, or not alone.
+/// The result of parsing a format that has whole operations, not only events.
 pub(crate) struct Plain {
     pub(crate) history: History,
     pub(crate) notes: Vec<String>,
 }
 
-/// The text of a form that is read whole.
+/// Reads the whole input into memory, for formats that are not parsed incrementally.
 pub(crate) fn read_whole(input: &mut dyn Read, room: &mut Room) -> Result<Vec<u8>, ReadError> {
     const STEP_BYTES: u64 = 1 << 20;
     let mut bytes = Vec::new();
@@ -392,7 +393,7 @@ pub(crate) fn read_whole(input: &mut dyn Read, room: &mut Room) -> Result<Vec<u8
     }
 }
 
-/// One line of a dump: time if it says one, replica, key, values.
+/// Parses one line of a replica dump into its optional time, replica, key and values.
 pub(crate) fn json_dump_line(line: &[u8]) -> Result<(Option<Time>, String, String, Vec<Value>), String> {
     let (mut at, mut replica, mut key, mut values) = (None, None, None, Vec::new());
     let mut scanner = json::Scanner::new(line.trim_ascii());
@@ -404,7 +405,7 @@ pub(crate) fn json_dump_line(line: &[u8]) -> Result<(Option<Time>, String, Strin
             b"v" => values.push(scanner.value()?),
             b"vs" => match scanner.value()? {
                 Value::List(items) => values.extend(items.iter().cloned()),
-                _ => return Err("\"vs\" is a list".to_string()),
+                _ => return Err("\"vs\" must be a list".to_string()),
             },
             _ => scanner.skip_value()?,
         }

@@ -1,10 +1,10 @@
-//! JSON objects one after another, however a file puts them: one a line, over many lines, in lists, with commas that
-//! somebody left, with comments of `//` and `#`.
+//! Splits a text into JSON objects, in any layout: one per line, spread over multiple lines, or inside lists. Stray
+//! commas and `//` or `#` comments are skipped.
 
 use super::ReadError;
 use super::json::Scanner;
 
-/// The objects of a text.
+/// A cursor over the top-level objects of a text.
 pub(crate) struct Objects<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -19,9 +19,9 @@ impl<'a> Objects<'a> {
         Objects { bytes, at: 0, line: 1, line_begin: 0, comments: 0, open: Vec::new() }
     }
 
-    /// What the reader of a report should know.
+    /// Returns a note for the report if comments were skipped.
     pub(crate) fn note(&self) -> Option<String> {
-        (self.comments > 0).then(|| format!("{} lines of comment passed over", self.comments))
+        (self.comments > 0).then(|| format!("skipped {} comment lines", self.comments))
     }
 
     fn wrong(&self, reason: &str) -> ReadError {
@@ -29,14 +29,14 @@ impl<'a> Objects<'a> {
         ReadError::at(self.line, format!("{reason} (column {column})"))
     }
 
-    /// Something is wrong in an object that began on this line, about where its scanner is.
+    /// Builds the error for an object that began on `line`, located at the scanner's position within it.
     pub(crate) fn placed(&self, line: u64, object: &[u8], scanner: &Scanner<'_>, reason: &str) -> ReadError {
         let done = &object[..scanner.passed().min(object.len())];
         let lines = done.iter().filter(|byte| **byte == b'\n').count() as u64;
         let column = match done.iter().rposition(|byte| *byte == b'\n') {
             Some(at) => column(&done[at + 1..]),
             None => {
-                // The object may not be the first thing on its line.
+                // The object may not start at the beginning of its line.
                 let begin = self.at - object.len();
                 let line_begin = self.bytes[..begin].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
                 column(&self.bytes[line_begin..begin + done.len()])
@@ -46,7 +46,7 @@ impl<'a> Objects<'a> {
         ReadError::at(line + lines, format!("{reason} (column {column})"))
     }
 
-    /// The next object and the line it begins on.
+    /// Returns the next object and the line on which it begins.
     pub(crate) fn next_object(&mut self) -> Result<Option<(u64, &'a [u8])>, ReadError> {
         while let Some(byte) = self.bytes.get(self.at) {
             match byte {
@@ -61,13 +61,13 @@ impl<'a> Objects<'a> {
                 b'/' if self.bytes.get(self.at + 1) == Some(&b'/') => self.pass_comment(),
                 0xef if self.bytes[self.at..].starts_with(b"\xef\xbb\xbf") => self.at += 2,
                 b'{' => return self.object().map(Some),
-                _ => return Err(self.wrong("this begins no object")),
+                _ => return Err(self.wrong("expected the start of an object")),
             }
             self.at += 1;
         }
         match self.open.pop() {
             None => Ok(None),
-            Some((line, _)) => Err(ReadError::at(line, "']' is missing at the end")),
+            Some((line, _)) => Err(ReadError::at(line, "the closing ']' is missing")),
         }
     }
 
@@ -104,7 +104,7 @@ impl<'a> Objects<'a> {
     }
 }
 
-/// The column behind this part of a line, in characters.
+/// Returns the 1-based column, in characters, that follows the line prefix `before`.
 fn column(before: &[u8]) -> usize {
     before.iter().filter(|byte| **byte & 0xc0 != 0x80).count() + 1
 }

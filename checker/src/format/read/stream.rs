@@ -1,7 +1,8 @@
-//! Judging our own form while it streams in, in the memory of what is open.
+//! Streaming check of the native format, with memory proportional to the open operations.
 //!
-//! For this the lines must be events in the order of time, whose order breaks ties: an invocation when a call begins, a completion when it ends,
-//! as a recorder writes them. Nothing is kept of what is over, so there is no witness and an anomaly names lines.
+//! The lines must be events in time order, as a recorder writes them: an invocation when an operation begins and a
+//! completion when it ends. Line order breaks ties. Completed operations are not kept, so there is no witness, and
+//! anomalies refer to line numbers.
 
 use std::io::Read;
 
@@ -15,40 +16,40 @@ use crate::linearizable::online::{Illegal, Online, Standing};
 use crate::options::{Budget, Options};
 use crate::report::Verdict;
 
-/// Illegal returns that are kept in full.
+/// Maximum number of illegal returns that are reported in detail.
 const KEPT_ILLEGAL_MAX: usize = 100;
 
-/// What a stream showed.
+/// The result of a streaming check.
 #[derive(Debug)]
 pub struct StreamReport {
-    /// Ok only if everything was judged.
+    /// The verdict. It is `Ok` only if every operation was checked.
     pub verdict: Verdict,
-    /// Calls that began.
+    /// Number of operations invoked.
     pub operations: u64,
-    /// What stands at the end.
+    /// The status of the online checker at the end.
     pub standing: Standing,
-    /// The most that was held at once, sampled at every chunk of input.
+    /// Peak number of items in memory, sampled after each chunk of input.
     pub held_max: usize,
-    /// The first illegal returns; calls are numbered by the line they began on.
+    /// The first illegal returns. Operations are identified by the line of their invocation.
     pub illegal: Vec<Illegal>,
     /// Names of the keys.
     pub keys: Names,
-    /// What ended it before the stream did. All that had come until then was judged.
+    /// What stopped the check before the stream ended, if anything. All earlier input was checked.
     pub ended: Option<&'static str>,
 }
 
-/// What one thing takes that is held, with its place in the tables: 436 MB were taken for 579,335 of them beside a
-/// million names.
+/// Estimated memory per item held by the online checker, including table overhead. Measured: 436 MB for 579,335 items
+/// and a million names.
 const HELD_BYTES: usize = 448;
 
-/// Judges a stream of events in our own form.
+/// Checks a stream of events in the native format.
 pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport, ReadError> {
     let mut online = Online::new(options);
     let (mut clients, mut keys) = (Names::default(), Names::default());
     let mut open: FastMap<ClientId, Operation> = FastMap::default();
     let mut illegal = Vec::new();
     let (mut operations, mut held_max) = (0, 0);
-    // It may come for as long as it wants.
+    // A stream has no time limit.
     let untimed = Options { budget: Budget { time: None, ..options.budget }, ..options.clone() };
     let mut order = Ordered { said: crate::TIME_MIN, placed: crate::TIME_MIN };
     let read = jsonl::for_each_chunk(input, usize::MAX, |chunk, first_line| {
@@ -61,14 +62,17 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
                 Item::Clock(_) | Item::Meaning(_) => {}
                 Item::Whole(operation) => {
                     let line = first_line + u64::from(operation.line);
-                    return Err(ReadError::at(line, "a stream is judged by events: invocation and completion apart"));
+                    return Err(ReadError::at(
+                        line,
+                        "a stream must consist of events, with invocations and completions on separate lines",
+                    ));
                 }
                 Item::Invoke(mut operation) => {
                     let line = first_line + u64::from(operation.line);
                     operation.client = client_of[operation.client.0 as usize];
                     operation.key = key_of[operation.key.0 as usize];
                     if operation.value == Value::Any || operation.expected() == &Value::Any {
-                        return Err(ReadError::at(line, "in a stream a call names its value when it begins"));
+                        return Err(ReadError::at(line, "in a stream, an invocation must include its value"));
                     }
                     operation.invoke = order.next(operation.invoke, line)?;
                     online.on_invoke(id(line), &operation);
@@ -76,7 +80,7 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
                     let client = operation.client;
                     operation.line = line as OperationId;
                     if open.insert(client, operation.unknown()).is_some() {
-                        let reason = format!("client {} already has an operation open", clients.name(client.0));
+                        let reason = format!("client {} already has an open operation", clients.name(client.0));
                         return Err(ReadError::at(line, reason));
                     }
                 }
@@ -84,7 +88,7 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
                     let line = first_line + u64::from(closing.line);
                     let client = client_of[closing.client.0 as usize];
                     let Some(mut operation) = open.remove(&client) else {
-                        let reason = format!("client {} has no operation open", clients.name(client.0));
+                        let reason = format!("client {} has no open operation", clients.name(client.0));
                         return Err(ReadError::at(line, reason));
                     };
                     let said = closing.ret;
@@ -110,24 +114,24 @@ pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport,
     });
     let ended = match read {
         Err(ReadError::Ended(by)) => Some(by),
-        // What was found stays a violation, whatever would have followed.
+        // A violation that was already found stands, whatever input would have followed.
         Err(ReadError::Memory { .. }) if !illegal.is_empty() => Some("memory"),
         read => read.map(|()| None)?,
     };
     let standing = online.standing();
-    // What would have followed is not known.
+    // If the check stopped early, the rest of the stream is unchecked.
     let verdict = standing.verdict().max(if ended.is_some() { Verdict::Unknown } else { Verdict::Ok });
     Ok(StreamReport { verdict, operations, standing, held_max, illegal, keys, ended })
 }
 
-/// Calls are numbered by line, as far as an operation can remember its line.
+/// Returns the ID of the operation invoked on `line`, truncated to the width of an operation's line field.
 fn id(line: u64) -> u64 {
     u64::from(line as OperationId)
 }
 
-/// The order of the events, which breaks the ties of their times.
+/// Assigns strictly increasing times to events, so that line order breaks ties.
 struct Ordered {
-    /// The last time as it was told, and where it was put.
+    /// The last recorded time. The next field is the time that was assigned to it.
     said: Time,
     placed: Time,
 }
@@ -135,12 +139,12 @@ struct Ordered {
 impl Ordered {
     fn next(&mut self, time: Time, line: u64) -> Result<Time, ReadError> {
         if time < self.said {
-            return Err(ReadError::at(line, "a stream must be in the order of time"));
+            return Err(ReadError::at(line, "the events of a stream must be in time order"));
         }
         self.said = time;
         self.placed = time.max(self.placed + 1);
         match self.placed {
-            crate::NEVER => Err(ReadError::at(line, "no time is left behind this event")),
+            crate::NEVER => Err(ReadError::at(line, "the event's time is too large to be adjusted")),
             placed => Ok(placed),
         }
     }

@@ -1,16 +1,16 @@
-//! What stands around the data of a text file, or inside it, and is none: what terminals, editors and other systems add.
+//! Removes noise that terminals, editors and other tools add around or inside a text file.
 //!
-//! Nothing that may be an event is taken away: what is passed over is said, and lines keep their numbers.
+//! Nothing that could be an event is removed. Anything skipped is reported in a note, and line numbers are preserved.
 
 use std::borrow::Cow;
 
 use super::{Format, ReadError};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// What ends a file of DOS, and what file systems leave behind a file that was not written to its end.
+/// Trailing padding: the DOS end-of-file byte, and the zeros that file systems leave after an incomplete write.
 const PADDING: [u8; 2] = [0x1a, 0];
 
-/// Where the data of a text begins.
+/// Returns the text from where its data begins, after any whitespace, fences, prompts and comments.
 pub(crate) fn data_begin(text: &[u8]) -> &[u8] {
     let mut rest = text;
     loop {
@@ -40,14 +40,14 @@ fn trimmed(text: &[u8]) -> &[u8] {
     }
 }
 
-/// The length of a terminal's escape sequence at the begin of a text, and what follows it.
+/// If `text` starts with a terminal escape sequence, returns its length and the text after it.
 fn escape(text: &[u8]) -> Option<(usize, &[u8])> {
     let inside = text.strip_prefix(b"\x1b[")?;
     let letter = inside.iter().position(u8::is_ascii_alphabetic)?;
     Some((letter + 3, &inside[letter + 1..]))
 }
 
-/// A fence as in Markdown.
+/// Returns whether the line is a Markdown code fence.
 fn is_fence(line: &[u8]) -> bool {
     line.starts_with(b"```") || line.starts_with(b"~~~")
 }
@@ -60,7 +60,8 @@ fn is_comment(line: &[u8]) -> bool {
         || line.starts_with(b"#!")
 }
 
-/// A prompt of a shell, with what was typed or without, which holds nothing that an event could be made of.
+/// Returns whether the line is a shell prompt, with or without a command, and has no character that could belong to an
+/// event.
 fn is_prompt(line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line);
     if line.contains(['{', '}', '[', '(', '"', '\t', ',']) {
@@ -74,27 +75,27 @@ fn is_prompt(line: &[u8]) -> bool {
     line.starts_with("PS ") && line.contains('>') || ['$', '%', '#'].into_iter().filter_map(ends).any(is_place)
 }
 
-/// The data of a whole text.
+/// Returns the text with its noise removed.
 pub(crate) fn data<'a>(bytes: &'a [u8], format: Format, notes: &mut Vec<String>) -> Result<Cow<'a, [u8]>, ReadError> {
     let mut text = Cow::Borrowed(bytes);
     let end = bytes.iter().rposition(|byte| !PADDING.contains(byte)).map_or(0, |at| at + 1);
     if bytes.len() - end > 1 {
-        notes.push(format!("{} bytes of padding at the end passed over", bytes.len() - end));
+        notes.push(format!("skipped {} bytes of trailing padding", bytes.len() - end));
     }
     text = Cow::Borrowed(match text {
         Cow::Borrowed(bytes) => &bytes[..end],
-        Cow::Owned(_) => unreachable!("not copied yet"),
+        Cow::Owned(_) => unreachable!("the text has not been copied yet"),
     });
     if text.windows(2).any(|two| two == b"\x1b[") {
-        notes.push("colours of a terminal passed over".to_string());
+        notes.push("skipped terminal colour codes".to_string());
         text = Cow::Owned(without_escapes(&text));
     }
     if text.contains(&b'\r') && !text.contains(&b'\n') {
-        notes.push("lines end with CR alone".to_string());
+        notes.push("lines end with a bare CR".to_string());
         text.to_mut().iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
     if format == Format::JepsenLog {
-        // Nothing is blanked there, and the first word of a line may be the name of a process.
+        // A log is not unwrapped, so strip the byte order mark here: the first word of a line may be a process name.
         if text.starts_with(BYTE_ORDER_MARK) {
             text = Cow::Owned(text[BYTE_ORDER_MARK.len()..].to_vec());
         }
@@ -119,7 +120,7 @@ fn without_escapes(text: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// Blanks what stands around the data, so that lines and columns stay what they are.
+/// Replaces prompts and fences around the data with spaces, which preserves line and column numbers.
 fn unwrap(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadError> {
     let begin = text.len() - data_begin(text).len();
     let head = &text[..begin];
@@ -133,7 +134,7 @@ fn unwrap(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadE
     for line in text[begin..].split(|byte| *byte == b'\n') {
         let shown = line.trim_ascii();
         if closed && !shown.is_empty() && !is_prompt(shown) && !is_comment(shown) {
-            return Err(ReadError::at(line_number, "something follows the fence that closed the history"));
+            return Err(ReadError::at(line_number, "unexpected text after the code fence that closes the history"));
         }
         closed |= fenced && is_fence(shown);
         if closed && !shown.is_empty() {
@@ -149,7 +150,7 @@ fn unwrap(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadE
         blanks.push(last_begin..text.len());
     }
     if passed > 0 {
-        notes.push(format!("{passed} lines of prompts or fences around the history passed over"));
+        notes.push(format!("skipped {passed} lines of shell prompts or code fences around the history"));
     }
     let is_needed = |blank: &std::ops::Range<usize>| text[blank.clone()].iter().any(|byte| !byte.is_ascii_whitespace());
     for blank in blanks.into_iter().filter(|blank| is_needed(blank)).collect::<Vec<_>>() {

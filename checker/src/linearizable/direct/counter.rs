@@ -1,15 +1,15 @@
-//! A counter: a read shows how much was added before it.
+//! Direct method for counters: a read returns the sum of the amounts added before it.
 //!
-//! *Any amounts.* What was surely added before a read began, with what may have been taken away before it ended, is the
-//! least that it can show; the other way round it is the most. Between two reads, one over before the other began, the
-//! same holds of their difference. And a read shows the first number and multiples of what divides all amounts. What
-//! breaks one of these has no order; that nothing breaks them proves nothing, since to make up a sum from amounts is
-//! NP-complete.
+//! *Arbitrary amounts.* The lower bound of a read is the sum of the increments that definitely ended before it began
+//! and the decrements that may have happened before it ended. The upper bound is symmetric. If one read ended before
+//! another began, the same bounds apply to their difference. A read must also equal the initial value plus a multiple
+//! of the greatest common divisor of all amounts. Breaking any of these conditions is a violation. Satisfying them
+//! proves nothing, because subset sum is NP-complete.
 //!
-//! *Equal amounts.* Adds differ in their intervals alone, so whenever one must come next it may as well be the one that
-//! ends first, and the adds of unknown outcome, which have no end, come last and only where nothing else can. A read that
-//! shows the sum that is reached is taken as soon as it has begun. This greedy order fails only where a read, or two, show
-//! less than what was surely added before, or more than what may have been: those reads are the counterexample.
+//! *Equal amounts.* The adds differ only in their intervals, so whenever an add must come next, the one that ends first
+//! is as good as any. Adds with an unknown outcome have no end, so they are used only when no other add is available. A
+//! read that equals the current sum is ordered as soon as it has begun. This greedy order fails only if one read, or a
+//! pair of reads, shows less than was definitely added or more than may have been. Those reads are the counterexample.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -21,17 +21,17 @@ use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
-/// A call that adds.
+/// An add operation.
 #[derive(Clone, Copy, Debug)]
 struct Add {
     id: OperationId,
     start: Time,
-    /// Never, where its outcome is unknown.
+    /// `NEVER` if the outcome is unknown.
     end: Time,
     amount: i128,
 }
 
-/// A read, and what it shows beyond the first number.
+/// A read, with its value relative to the initial value.
 #[derive(Clone, Copy, Debug)]
 struct Read {
     id: OperationId,
@@ -47,7 +47,7 @@ struct Counter<'a> {
     steps: usize,
 }
 
-/// Judges one key.
+/// Checks one counter key.
 pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
     let mut counter = Counter { key, adds: Vec::new(), reads: Vec::new(), steps: 0 };
     counter.read_in()?;
@@ -55,7 +55,7 @@ pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
     let amount = counter.adds.first().map_or(1, |add| add.amount);
     if amount == 0 || counter.adds.iter().any(|add| add.amount != amount) {
         counter.check_bounds()?;
-        return Err(Stopped::Open("the amounts that were added differ"));
+        return Err(Stopped::Open("the added amounts are not all equal"));
     }
     counter.greedy(amount)
 }
@@ -80,7 +80,7 @@ impl Counter<'_> {
                     self.reads.push(Read { id, start, end, shown: -first });
                 }
                 Some(amount) => self.adds.push(Add { id, start, end, amount }),
-                None => return Err(Stopped::Open("a number that cannot be added up")),
+                None => return Err(Stopped::Open("a value is not an integer or is too large to sum")),
             }
         }
         Ok(())
@@ -91,7 +91,7 @@ impl Counter<'_> {
         Stopped::Broken(Broken { anomaly: Anomaly::Sum, operations: reads, about: Vec::new(), words })
     }
 
-    /// Sums are multiples of whatever divides every amount.
+    /// Checks that each read is a multiple of the greatest common divisor of all amounts.
     fn check_divisor(&self) -> Result<(), Stopped> {
         let divisor = self.adds.iter().fold(0, |divisor, add| gcd(divisor, add.amount.unsigned_abs()));
         let odd = |read: &&Read| match divisor {
@@ -104,7 +104,7 @@ impl Counter<'_> {
         }
     }
 
-    /// Each read against the least and the most that it can show, and against the greatest read that was over before.
+    /// Checks each read against its lower and upper bound, and against the largest read that ended before it began.
     fn check_bounds(&mut self) -> Result<(), Stopped> {
         let key = self.key;
         self.reads.sort_unstable_by_key(|read| read.start);
@@ -136,18 +136,18 @@ impl Counter<'_> {
         Ok(())
     }
 
-    /// Adds of one amount, each at the last moment.
+    /// Builds the greedy order for adds of equal amounts, ordering each add as late as possible.
     fn greedy(&mut self, amount: i128) -> Result<Ruling, Stopped> {
         let key = self.key;
         self.adds.sort_unstable_by_key(|add| add.start);
         self.reads.sort_unstable_by_key(|read| read.start);
-        // The reads by the number of adds that they show.
+        // Index the reads by the number of adds that their value implies.
         let mut by_count: FastMap<u64, Vec<usize>> = FastMap::default();
         for (at, read) in self.reads.iter().enumerate().rev() {
             let Ok(count) = u64::try_from(read.shown / amount) else { return Err(self.broken(vec![read.id])) };
             by_count.entry(count).or_default().push(at);
         }
-        // What must take effect, by its end: adds after reads.
+        // The operations that must take effect, sorted by end time. Adds are indexed after the reads.
         let required = self.adds.iter().filter(|add| add.end != NEVER).count();
         let mut ends: Vec<(Time, usize)> = self.reads.iter().enumerate().map(|(at, read)| (read.end, at)).collect();
         let of_adds = self.adds.iter().enumerate().filter(|(_, add)| add.end != NEVER);
@@ -174,7 +174,7 @@ impl Counter<'_> {
                 begun += 1;
             }
             let Some(Reverse((_, at))) = eligible.pop() else {
-                // Every add that may come before this read did, and they are too few.
+                // Every add that may precede this read is already ordered, and there are too few.
                 return Err(self.broken(vec![self.reads[holder].id]));
             };
             if let Some(reads) = by_count.get(&count).filter(|reads| !reads.is_empty()) {
@@ -187,10 +187,12 @@ impl Counter<'_> {
         }
     }
 
-    /// More was surely added before this read than it shows: since the beginning, or since a read that was over before.
+    /// Builds the counterexample for a read that shows fewer adds than definitely preceded it, either since the start
+    /// or since an earlier read.
     fn too_many(&self, read: &Read) -> Stopped {
         let amount = self.adds.first().map_or(1, |add| add.amount);
-        // Those that surely came before, the last to begin first: a read that ended before so many of them began.
+        // The start times of the adds that definitely preceded the read, latest first. They tell how many began after
+        // an earlier read ended.
         let mut before: Vec<Time> = self.adds.iter().filter(|add| add.end < read.start).map(|add| add.start).collect();
         before.sort_unstable_by_key(|start| Reverse(*start));
         let count = |read: &Read| read.shown / amount;
@@ -201,16 +203,16 @@ impl Counter<'_> {
             let since = before.partition_point(|start| *start > other.end) as i128;
             other.end < read.start && count(other) + since > count(read)
         };
-        let other = self.reads.iter().find(shows_too_much).expect("only what was shown before can be too much");
+        let other = self.reads.iter().find(shows_too_much).expect("an earlier read accounts for the excess");
         self.broken(vec![other.id, read.id])
     }
 }
 
-/// Amounts added up in the order of a time.
+/// Prefix sums of amounts, ordered by a time of each add.
 struct Sums(Vec<(Time, i128)>);
 
 impl Sums {
-    /// What has no such time is left out.
+    /// Builds the prefix sums. Adds whose `time` is `NEVER` are omitted.
     fn new(adds: &[Add], time: impl Fn(&Add) -> Time) -> Self {
         let mut sums: Vec<(Time, i128)> = adds.iter().map(|add| (time(add), add.amount)).collect();
         sums.retain(|(time, _)| *time != NEVER);

@@ -1,4 +1,4 @@
-//! Elements by number: who put each in, and whether it can be told apart from all others.
+//! Numbers the elements of a set or queue, and records which operation inserted each and whether it is unique.
 
 use super::{Broken, Key};
 use crate::history::value::FastMap;
@@ -6,15 +6,15 @@ use crate::history::{Kind, OperationId, Outcome};
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
-/// Stands for no operation.
+/// Sentinel for a missing operation.
 pub(super) const NOBODY: OperationId = OperationId::MAX;
 
 /// One element.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Element {
-    /// Who put it in; nobody if it was there at first.
+    /// The operation that inserted it, or `NO_OPERATION` for an initial element.
     pub(super) putter: OperationId,
-    /// Was it put in once and never taken out by name? Only such elements can be told apart.
+    /// Whether it was inserted exactly once and never removed by value. Only such elements can be tracked individually.
     pub(super) is_single: bool,
 }
 
@@ -26,7 +26,8 @@ pub(super) struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    /// An element is there at first, or put in; false if it was known before, and now cannot be told apart.
+    /// Registers an initial or inserted element. Returns `false` if it was already known, in which case it is no longer
+    /// unique.
     pub(super) fn put(&mut self, value: &'a Value, putter: OperationId) -> bool {
         let next = self.all.len() as u32;
         let number = *self.numbers.entry(value).or_insert(next);
@@ -42,7 +43,8 @@ impl<'a> Elements<'a> {
         self.numbers.get(value).copied()
     }
 
-    /// An answer shows an element that nobody put in: was there a call that would have, and definitely failed?
+    /// Builds the counterexample for a result that contains an element that was never inserted. It is an aborted read
+    /// if an insertion of that element definitely failed.
     pub(super) fn never_put(key: &Key<'_>, answer: OperationId, value: &Value) -> Broken {
         let failed = key.ids.iter().copied().find(|id| {
             let operation = key.history.operation(*id);

@@ -1,12 +1,12 @@
-//! A lock: one client at a time holds it, and gives it back. A fenced lock answers with tokens that grow.
+//! Direct method for locks: at most one client holds the lock at a time. A fenced lock also returns increasing tokens.
 //!
-//! Each acquire and the release of the same client after it are a *section*. An acquire of unknown outcome never happened,
-//! since nobody would give the lock back; a release of unknown outcome happened as soon as it began, since that is never
-//! worse. From the end of its acquire to the begin of its release a section surely has the lock: no two such spans may
-//! meet, and where none do, the sections stand in the order of their spans. Where tokens tell the order of the sections, it
-//! only has to agree with time.
+//! An acquire and the same client's next release form a *section*. An acquire with an unknown outcome is treated as not
+//! having happened, because nothing would release it. A release with an unknown outcome is treated as happening when it
+//! was invoked, which is never worse. A section definitely holds the lock from the end of its acquire to the start of
+//! its release. No two such spans may overlap, and if none do, the sections are ordered by their spans. If tokens
+//! determine the order of the sections, that order only has to agree with real time.
 //!
-//! A client calls again only after its call has ended, or which release belongs to which acquire is not known.
+//! Precondition: each client's operations are sequential. Otherwise releases cannot be matched with acquires.
 
 use super::elements::NOBODY;
 use super::{Broken, Key, Ruling, Stopped};
@@ -18,28 +18,28 @@ use crate::report::Anomaly;
 #[derive(Clone, Copy, Debug)]
 struct Section {
     acquire: OperationId,
-    /// Nobody if it was never given back.
+    /// `NO_OPERATION` if the lock was never released.
     release: OperationId,
-    /// When it surely has the lock.
+    /// Start of the span in which the section definitely holds the lock.
     from: Time,
     until: Time,
     token: Option<i128>,
 }
 
-/// Judges one lock.
+/// Checks one lock.
 pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
     let sections = sections(key, false)?;
     let order = by_time(key, sections)?;
     Ok(found(&order))
 }
 
-/// Judges one lock with tokens.
+/// Checks one fenced lock.
 pub(super) fn judge_fenced(key: &Key<'_>) -> Result<Ruling, Stopped> {
     let mut sections = by_time(key, sections(key, true)?)?;
     let untold = sections.iter().any(|section| section.token.is_none());
     let mut told: Vec<Section> = sections.iter().copied().filter(|section| section.token.is_some()).collect();
     told.sort_by_key(|section| section.token);
-    // Of the sections with smaller tokens the one that was surely held the latest.
+    // Among the sections with smaller tokens, the one that definitely held the lock latest.
     let mut latest: Option<Section> = None;
     for section in &told {
         if let Some(before) = latest
@@ -53,7 +53,7 @@ pub(super) fn judge_fenced(key: &Key<'_>) -> Result<Ruling, Stopped> {
         return Err(broken(key, Anomaly::TokenBack, &pair[0], &pair[1]));
     }
     if untold {
-        return Err(Stopped::Open("an acquire did not say its token"));
+        return Err(Stopped::Open("an acquire did not report its token"));
     }
     sections.sort_by_key(|section| section.token);
     Ok(found(&sections))
@@ -64,7 +64,7 @@ fn found(sections: &[Section]) -> Ruling {
     Ruling::Order(calls.filter(|id| *id != NOBODY).collect())
 }
 
-/// The sections of each client, one after the other.
+/// Pairs each client's acquires and releases into sections.
 fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
     let mut of_client: FastMap<u32, Vec<OperationId>> = FastMap::default();
     let mut clients: Vec<ClientId> = Vec::new();
@@ -81,10 +81,10 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
     }
     let (mut sections, mut steps) = (Vec::with_capacity(key.ids.len() / 2 + 1), 0);
     for client in clients {
-        let calls = of_client.get_mut(&client.0).expect("listed with its calls");
+        let calls = of_client.get_mut(&client.0).expect("every listed client has operations");
         calls.sort_by_key(|id| (key.start(*id), *id));
         if calls.windows(2).any(|pair| key.start(pair[1]) <= key.end(pair[0])) {
-            return Err(Stopped::Open("a client called again before its call had ended"));
+            return Err(Stopped::Open("a client has overlapping operations"));
         }
         let mut held: Option<Section> = None;
         for (at, id) in calls.iter().enumerate() {
@@ -114,7 +114,7 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
                     let about = Vec::new();
                     return Err(Stopped::Broken(Broken { anomaly: Anomaly::NotHeld, operations, about, words }));
                 }
-                _ => return Err(Stopped::Open("a call that the model does not know")),
+                _ => return Err(Stopped::Open("an operation is not supported by the model")),
             }
         }
         sections.extend(held);
@@ -122,7 +122,7 @@ fn sections(key: &Key<'_>, fenced: bool) -> Result<Vec<Section>, Stopped> {
     Ok(sections)
 }
 
-/// The sections in an order that agrees with time.
+/// Sorts the sections by time and checks that their spans do not overlap.
 fn by_time(key: &Key<'_>, mut sections: Vec<Section>) -> Result<Vec<Section>, Stopped> {
     sections.sort_by_key(|section| (section.from, section.acquire));
     match sections.windows(2).find(|pair| pair[1].from < pair[0].until) {

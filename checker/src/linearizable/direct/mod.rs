@@ -1,13 +1,14 @@
-//! Direct methods: objects whose histories have an order exactly if one sort says so.
+//! Direct methods: linearizability checks for models that can be decided by sorting, without a search.
 //!
-//! A set that only grows, a queue, a counter: where each element is put in once, or every step is alike, the conditions
-//! under which an order exists are known and cost a sort. A search over the same history tries orders of calls that
-//! nobody can tell apart, and drowns in calls of unknown outcome. Each file here is one object: its conditions, why they
-//! suffice, the order that they give, and the few operations that break one of them.
+//! For a grow-only set, a queue, a counter or a lock, the conditions under which a valid order exists are known,
+//! provided that each element is inserted once or all steps are equal. Checking them costs one sort. A search on the
+//! same history would try many orders of indistinguishable operations, and blow up on operations with an unknown
+//! outcome. Each submodule handles one model: its conditions, why they suffice, the witness they yield, and the small
+//! counterexample when one fails.
 //!
-//! Where a premise of a method fails (an element put in twice, one removed) what it finds wrong is still wrong, since the
-//! elements that keep the premise are an object of their own; but that nothing is wrong is then no proof, and a search
-//! decides. Nothing here guesses.
+//! If a method's precondition (its premise) does not hold, for example because an element was inserted twice or
+//! removed, a violation that it finds is still real: the elements that satisfy the precondition form an object of their
+//! own. But finding none then proves nothing, and a search must decide. No method uses heuristics.
 
 mod counter;
 mod elements;
@@ -22,35 +23,35 @@ use crate::model::ModelKind;
 use crate::model::rules::{Rules, interval};
 use crate::report::Anomaly;
 
-/// What a direct method found out.
+/// The outcome of a direct method.
 #[derive(Debug)]
 pub(crate) enum Ruling {
-    /// An order that explains every answer.
+    /// A witness: an order that explains every result.
     Order(Vec<OperationId>),
-    /// Operations that have no order.
+    /// A counterexample: operations that have no valid order.
     Broken(Broken),
-    /// A premise does not hold, and without it nothing is wrong. A search must decide.
+    /// The given precondition does not hold and no violation was found. A search must decide.
     Open(&'static str),
-    /// This part of the budget ended.
+    /// The given budget was exhausted.
     Ended(&'static str),
 }
 
-/// A condition that does not hold.
+/// A violation found by a direct method.
 #[derive(Debug)]
 pub(crate) struct Broken {
     pub(crate) anomaly: Anomaly,
-    /// The operations that show it, the telling ones first.
+    /// The operations that show it, most relevant first.
     pub(crate) operations: Vec<OperationId>,
-    /// The elements that it is about; no other plays a part.
+    /// The elements that the violation is restricted to.
     pub(crate) about: Vec<Value>,
-    /// The same in one sentence.
+    /// A one-sentence explanation.
     pub(crate) words: String,
 }
 
-/// What a method holds for each operation at most: its place in an order, with times, twice where it is sorted.
+/// Upper bound on a method's memory per operation: its position and times in an order, twice over while sorting.
 const OPERATION_BYTES: usize = 160;
 
-/// Judges one key, if there is a direct method for the object.
+/// Checks one key. Returns `None` if its model has no direct method.
 pub(crate) fn judge(
     history: &History,
     ids: &[OperationId],
@@ -81,14 +82,14 @@ pub(crate) fn judge(
     }))
 }
 
-/// Why a method ended without an order.
+/// The reason a method stopped without a witness.
 enum Stopped {
     Broken(Broken),
     Open(&'static str),
     Ended(&'static str),
 }
 
-/// One key, as the methods see it.
+/// The inputs that a direct method needs for one key.
 struct Key<'a> {
     history: &'a History,
     ids: &'a [OperationId],
@@ -105,7 +106,7 @@ impl Key<'_> {
         interval(self.history, id).1
     }
 
-    /// Looks at the time now and then: costs little enough to be asked for every element.
+    /// Counts a step and periodically checks the time budget. It is cheap enough to call for every element.
     fn tick(&self, steps: &mut usize) -> Result<(), Stopped> {
         const STEPS_A_LOOK: usize = 1 << 16;
         *steps += 1;
@@ -115,8 +116,8 @@ impl Key<'_> {
         }
     }
 
-    /// The operations in the order of their places; of one place by start, so that nothing stands behind what began after
-    /// its end.
+    /// Returns the operations sorted by position, with ties broken by start time so that none comes after an operation
+    /// that started after it ended.
     fn in_order<P: Ord + Copy>(&self, mut placed: Vec<(P, Time, OperationId)>) -> Vec<OperationId> {
         placed.sort_unstable();
         placed.into_iter().map(|(.., id)| id).collect()

@@ -1,22 +1,23 @@
-//! A queue, each element put in once.
+//! Direct method for queues in which each element is enqueued once.
 //!
-//! An order exists exactly if
-//! 1. nothing is taken that was not put in, nothing twice, nothing before its enqueue began;
-//! 2. of no two elements the first was surely put in before the second, and the second surely taken before the first, or
-//!    the first never;
-//! 3. no answer "empty" has an interval at each moment of which some element was surely inside: put in for sure, and not
-//!    yet begun to be taken.
+//! A valid order exists if and only if:
+//! 1. No element is dequeued without being enqueued, dequeued twice, or dequeued before its enqueue began.
+//! 2. There are no two elements such that the first was definitely enqueued before the second, but the second was
+//!    definitely dequeued before the first, or the first was never dequeued.
+//! 3. No dequeue returns empty although some element was definitely in the queue at every moment of its interval:
+//!    definitely enqueued, and with its dequeue not yet begun.
 //!
-//! That the conditions suffice is shown by the order built here. An empty answer stands at a moment of its interval at
-//! which no element is surely inside; elements that may be gone by then go before it, the others come after it, and so
-//! each *segment* between two such moments is a queue without empty answers. There the elements need an order that
-//! contains both "surely put in before" and "surely taken before"; without a pair as in 2 these two orders of intervals
-//! make no cycle. Each call is then put at the latest start among those that come before it.
+//! The order built here shows that the conditions suffice. An empty dequeue is placed at a point of its interval at
+//! which no element is definitely in the queue. Elements that may be gone by then are ordered before it and the others
+//! after it, so each *segment* between two such points is a queue history without empty dequeues. Within a segment, the
+//! elements need an order that extends both "definitely enqueued before" and "definitely dequeued before". Without a
+//! pair as in condition 2, these two interval orders form no cycle. Each operation is then placed at the latest start
+//! among the operations that precede it.
 //!
-//! For a queue without an order of its own (`unordered`) condition 2 falls away.
+//! For an unordered queue, condition 2 does not apply.
 //!
-//! Source: Henzinger, Sezgin, Vafeiadis, *Aspect-oriented linearizability proofs* (CONCUR 2013); Bouajjani, Emmi, Enea,
-//! Hamza, *On reducing linearizability to state reachability* (ICALP 2015).
+//! See Henzinger, Sezgin and Vafeiadis, *Aspect-oriented linearizability proofs* (CONCUR 2013), and Bouajjani, Emmi,
+//! Enea and Hamza, *On reducing linearizability to state reachability* (ICALP 2015).
 
 use super::elements::{Elements, NOBODY};
 use super::{Broken, Key, Ruling, Stopped};
@@ -24,40 +25,41 @@ use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
-/// An element's way through the queue.
+/// The enqueue and dequeue of one element, with their time bounds.
 #[derive(Clone, Copy, Debug)]
 struct Way {
     put: OperationId,
-    /// Nobody if it stays.
+    /// `NO_OPERATION` if the element is never dequeued.
     taken: OperationId,
-    /// When it was put in at the earliest and at the latest: not after it was taken.
+    /// The earliest and latest time of the enqueue. The latest is no later than the end of the dequeue.
     put_from: Time,
     put_until: Time,
-    /// When it was taken at the earliest and at the latest: not before it was put in; never if it stays.
+    /// The earliest and latest time of the dequeue, or `NEVER` if there is none. The earliest is no earlier than the
+    /// start of the enqueue.
     taken_from: Time,
     taken_until: Time,
 }
 
-/// A queue while it is judged.
+/// The state of a queue check.
 struct Queue<'a> {
     key: &'a Key<'a>,
     is_ordered: bool,
     elements: Elements<'a>,
-    /// For each element who took it.
+    /// For each element, the operation that dequeued it.
     taken: Vec<OperationId>,
     empty: Vec<OperationId>,
-    /// Some dequeue may have taken an element that nobody else took.
+    /// Whether a dequeue has an unknown outcome, and so may have taken an element that no other dequeue returned.
     unknown_takes: bool,
     premise: Option<&'static str>,
     steps: usize,
 }
 
-/// Judges one key: first in, first out.
+/// Checks one FIFO queue.
 pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
     judge_as(key, true)
 }
 
-/// Judges one key, in no order.
+/// Checks one unordered queue.
 pub(super) fn judge_unordered(key: &Key<'_>) -> Result<Ruling, Stopped> {
     judge_as(key, false)
 }
@@ -90,17 +92,17 @@ impl<'a> Queue<'a> {
         };
         let holds_at_first = key.rules.init.items().is_some_and(|items| !items.is_empty());
         if holds_at_first {
-            return Err(Stopped::Open("the queue holds something at first"));
+            return Err(Stopped::Open("the queue is not initially empty"));
         }
         for id in key.ids {
             key.tick(&mut queue.steps)?;
             let operation = key.history.operation(*id);
             if operation.kind == Kind::Enqueue && operation.outcome != Outcome::Fail {
                 if operation.value.is_absent() {
-                    return Err(Stopped::Open("nothing was put in as an element"));
+                    return Err(Stopped::Open("an absent value was enqueued"));
                 }
                 if !queue.elements.put(&operation.value, *id) {
-                    queue.premise = Some("an element was put in more than once");
+                    queue.premise = Some("an element was enqueued more than once");
                 }
             }
         }
@@ -108,7 +110,7 @@ impl<'a> Queue<'a> {
         Ok(queue)
     }
 
-    /// Who took what.
+    /// Matches each dequeue with its element.
     fn take(&mut self) -> Result<(), Stopped> {
         let key = self.key;
         for id in key.ids {
@@ -119,7 +121,7 @@ impl<'a> Queue<'a> {
                 (Kind::Read, Outcome::Unknown) => continue,
                 (Kind::Read, _) if operation.value == Value::Any => continue,
                 (Kind::Read, _) => {
-                    self.premise = Some("the queue was read as a whole");
+                    self.premise = Some("the whole queue was read");
                     continue;
                 }
                 (Kind::Dequeue, Outcome::Unknown) => {
@@ -127,8 +129,8 @@ impl<'a> Queue<'a> {
                     continue;
                 }
                 (Kind::Dequeue, Outcome::Ok) => {}
-                (Kind::Drain, _) => return Err(Stopped::Open("the queue was drained at once")),
-                _ => return Err(Stopped::Open("a call that the model does not know")),
+                (Kind::Drain, _) => return Err(Stopped::Open("the history contains a drain")),
+                _ => return Err(Stopped::Open("an operation is not supported by the model")),
             }
             match &operation.value {
                 Value::Absent => self.empty.push(*id),
@@ -156,20 +158,23 @@ impl<'a> Queue<'a> {
         Ok(())
     }
 
-    /// The ways of all elements that surely were in the queue and can be told apart.
+    /// Returns the spans of all unique elements that were definitely in the queue.
     fn ways(&mut self) -> Result<Vec<Way>, Stopped> {
         let key = self.key;
         let mut ways = Vec::with_capacity(self.elements.all.len());
         for (element, taken) in self.elements.all.iter().zip(&self.taken) {
             key.tick(&mut self.steps)?;
             let (put_from, put_until) = (key.start(element.putter), key.end(element.putter));
-            // What may never have been put in, and nobody took, need not have been there.
+            // An element whose enqueue has an unknown outcome and that was never dequeued need not have been in the
+            // queue.
             if !element.is_single || *taken == NOBODY && put_until == NEVER {
                 continue;
             }
             if *taken == NOBODY {
                 if self.unknown_takes {
-                    self.premise = Some("a dequeue of unknown outcome may have taken what nobody else took");
+                    self.premise = Some(
+                        "a dequeue with an unknown outcome may have taken an element that no other dequeue returned",
+                    );
                     continue;
                 }
                 let (taken_from, taken_until) = (NEVER, NEVER);
@@ -195,13 +200,13 @@ impl<'a> Queue<'a> {
         Ok(ways)
     }
 
-    /// No element overtakes another.
+    /// Checks FIFO order: no element overtakes another.
     fn check_order(&mut self, ways: &[Way]) -> Result<(), Stopped> {
         let mut by_start: Vec<&Way> = ways.iter().collect();
         by_start.sort_unstable_by_key(|way| way.put_from);
         let mut by_end = by_start.clone();
         by_end.sort_unstable_by_key(|way| way.put_until);
-        // Of all that were surely put in before: the one that was taken last.
+        // Among the elements that were definitely enqueued earlier, the one that was dequeued last.
         let (mut last, mut next) = (None::<&Way>, 0);
         for way in by_start {
             self.key.tick(&mut self.steps)?;
@@ -230,12 +235,14 @@ impl<'a> Queue<'a> {
         Stopped::Broken(Broken { anomaly: Anomaly::OutOfOrder, operations, about, words })
     }
 
-    /// For each empty answer, in order of time, a moment at which no element was surely inside.
+    /// Returns, for each empty dequeue, a time at which no element was definitely in the queue. The result is sorted by
+    /// time.
     fn moments(&mut self, ways: &[Way]) -> Result<Vec<(Time, OperationId)>, Stopped> {
         let key = self.key;
         let mut inside: Vec<&Way> = ways.iter().filter(|way| way.put_until < way.taken_from).collect();
         inside.sort_unstable_by_key(|way| way.put_until);
-        // Stretches without a gap. At its two ends nothing of a stretch is surely inside.
+        // Merge the spans into maximal intervals without gaps. At the two ends of an interval, none of its elements is
+        // definitely in the queue.
         let mut stretches: Vec<(Time, Time, usize)> = Vec::new();
         for (at, way) in inside.iter().enumerate() {
             key.tick(&mut self.steps)?;
@@ -262,7 +269,8 @@ impl<'a> Queue<'a> {
         Ok(moments)
     }
 
-    /// Few elements of a stretch that cover an empty answer: each time the one that stays longest.
+    /// Builds the counterexample for an empty dequeue: a few elements that cover its interval, each time choosing the
+    /// one that stays longest.
     fn never_empty(&self, id: OperationId, inside: &[&Way]) -> Stopped {
         let (start, end) = (self.key.start(id), self.key.end(id));
         let (mut cover, mut next, mut covered) = (Vec::new(), 0, start);
@@ -272,7 +280,7 @@ impl<'a> Queue<'a> {
                 longest = longest.filter(|known| known.taken_from >= inside[next].taken_from).or(Some(inside[next]));
                 next += 1;
             }
-            let longest = longest.filter(|way| way.taken_from > covered).expect("a stretch has no gap");
+            let longest = longest.filter(|way| way.taken_from > covered).expect("a merged interval has no gap");
             covered = longest.taken_from;
             cover.push(longest);
         }
@@ -283,7 +291,7 @@ impl<'a> Queue<'a> {
         Stopped::Broken(Broken { anomaly: Anomaly::NotEmpty, operations, about, words })
     }
 
-    /// Everything in order: by segment, then by a moment at which the call may have taken effect.
+    /// Builds the witness: operations are sorted by segment, then by a time at which they may have taken effect.
     fn order(&mut self, ways: &[Way], moments: &[(Time, OperationId)]) -> Result<Ruling, Stopped> {
         let key = self.key;
         let mut line: Vec<u32> = (0..ways.len() as u32).collect();
@@ -291,7 +299,7 @@ impl<'a> Queue<'a> {
             line = in_line(ways);
         }
         let mut placed: Vec<(Place, OperationId)> = Vec::with_capacity(ways.len() * 2 + moments.len());
-        // How far each segment is: when elements are put in, and when they are taken.
+        // For each segment, the time of the latest enqueue and the latest dequeue placed so far.
         let mut reached = vec![(Time::MIN, Time::MIN); moments.len() + 1];
         for (rank, number) in line.into_iter().enumerate() {
             key.tick(&mut self.steps)?;
@@ -317,19 +325,19 @@ impl<'a> Queue<'a> {
     }
 }
 
-/// Where a call stands: compared field by field.
+/// The position of an operation in the witness, compared field by field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     segment: usize,
-    /// The empty answer that ends the segment.
+    /// Whether this is the empty dequeue that ends the segment.
     is_empty: bool,
     at: Time,
-    /// At one moment elements are put in first.
+    /// Whether this is a dequeue. At equal times, enqueues come first.
     is_taken: bool,
     rank: usize,
 }
 
-/// The elements in an order that contains "surely put in before" and "surely taken before".
+/// Returns the elements in a topological order of "definitely enqueued before" and "definitely dequeued before".
 fn in_line(ways: &[Way]) -> Vec<u32> {
     let sorted = |time: fn(&Way) -> Time| {
         let mut numbers: Vec<u32> = (0..ways.len() as u32).collect();
@@ -345,7 +353,8 @@ fn in_line(ways: &[Way]) -> Vec<u32> {
     let mut is_placed = vec![false; ways.len()];
     let (mut ready, mut line) = (Vec::new(), Vec::with_capacity(ways.len()));
     while line.len() < ways.len() {
-        // Whoever began before the first end among those not yet in line waits for nobody.
+        // An element that began before the earliest end among the unordered elements has no predecessor left in that
+        // relation.
         for side in 0..2 {
             while over[side] < ways.len() && is_placed[ends[side][over[side]] as usize] {
                 over[side] += 1;
@@ -360,7 +369,7 @@ fn in_line(ways: &[Way]) -> Vec<u32> {
                 }
             }
         }
-        let number = ready.pop().expect("no two elements overtake each other, so the orders make no cycle");
+        let number = ready.pop().expect("no element overtakes another, so the two orders form no cycle");
         is_placed[number as usize] = true;
         line.push(number);
     }

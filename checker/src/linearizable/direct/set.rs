@@ -1,13 +1,14 @@
-//! A set that only grows, each element added once.
+//! Direct method for grow-only sets in which each element is added once.
 //!
-//! Answers of one set, in any order of it, show more and more: of two reads one shows all that the other shows. So the
-//! reads form a chain by inclusion, and the chain tells the order: a read stands where its answer does, an add just before
-//! the first read that shows it, or behind the last read if it took effect and none shows it. Adds of unknown outcome that
-//! nobody saw go. An order of the calls must agree with these places, and any order that does explains every answer; so
-//! there is one exactly if no call was over before one of an earlier place began.
+//! In any valid order, each read contains everything that the previous read contained. The reads must therefore form a
+//! chain under inclusion, and the chain determines the order: a read is positioned by its contents, and an add just
+//! before the first read that contains it, or after the last read if it took effect and no read contains it. Unobserved
+//! adds with an unknown outcome are dropped. A valid order must agree with these positions, and any order that does
+//! explains every result. So one exists if and only if no operation ended before an operation at an earlier position
+//! began.
 //!
-//! Reads are compared with their neighbour in the order of size alone, so all costs as much as reading the answers once,
-//! and a sort of the calls.
+//! Each read is compared only with its neighbour in size order, so the cost is one pass over the results plus one sort
+//! of the operations.
 
 use super::elements::{Elements, NOBODY};
 use super::{Broken, Key, Ruling, Stopped};
@@ -16,16 +17,16 @@ use crate::history::{Kind, NEVER, OperationId, Outcome, Time};
 use crate::report::Anomaly;
 use crate::{Value, explain};
 
-/// An answer: where its elements stand among those of all answers.
+/// A read, with the range of its elements in `read_elements`.
 struct Read {
     id: OperationId,
     from: usize,
     until: usize,
-    /// Reads that show the same have the same rank.
+    /// Position in the inclusion chain. Reads with equal contents have equal ranks.
     rank: u32,
 }
 
-/// No read shows it.
+/// The rank of an element that no read contains.
 const UNSEEN: u32 = u32::MAX;
 
 struct Set<'a> {
@@ -33,14 +34,14 @@ struct Set<'a> {
     elements: Elements<'a>,
     values: Vec<&'a Value>,
     reads: Vec<Read>,
-    /// The elements of all answers, one answer after the other, none twice in one.
+    /// The elements of all reads, concatenated, without duplicates within a read.
     shown: Vec<u32>,
-    /// For each element the rank of the first read that shows it.
+    /// For each element, the rank of the first read that contains it.
     first: Vec<u32>,
     steps: usize,
 }
 
-/// Judges one key.
+/// Checks one set key.
 pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
     let mut set = Set {
         key,
@@ -62,13 +63,13 @@ pub(super) fn judge(key: &Key<'_>) -> Result<Ruling, Stopped> {
 }
 
 impl<'a> Set<'a> {
-    /// Numbers the elements; the premise that does not hold, if any.
+    /// Numbers the elements. Returns the precondition that does not hold, if any.
     fn put_in(&mut self) -> Result<Option<&'static str>, Stopped> {
         let mut premise = None;
         let of_init = self.key.rules.init.items().unwrap_or_default();
         for value in of_init {
             if !self.put(value, NOBODY) {
-                premise = Some("an element was there more than once");
+                premise = Some("the initial value contains an element more than once");
             }
         }
         for id in self.key.ids {
@@ -79,12 +80,13 @@ impl<'a> Set<'a> {
                 (Kind::Add, _) if self.put(&operation.value, *id) => {}
                 (Kind::Add, _) => premise = Some("an element was added more than once"),
                 (Kind::Remove, _) => {
-                    // Known twice, by its remove at the latest, and so told apart no more.
+                    // Register it twice, so that a removed element is marked as not unique even if it was not known
+                    // yet.
                     self.put(&operation.value, *id);
                     self.put(&operation.value, *id);
-                    premise = Some("elements are removed");
+                    premise = Some("the history contains removals");
                 }
-                _ => return Err(Stopped::Open("a call that the model does not know")),
+                _ => return Err(Stopped::Open("an operation is not supported by the model")),
             }
         }
         self.first = vec![UNSEEN; self.values.len()];
@@ -97,7 +99,7 @@ impl<'a> Set<'a> {
         is_new
     }
 
-    /// The answers, as numbers of elements that can be told apart.
+    /// Converts each read's result to the numbers of its unique elements.
     fn read_out(&mut self) -> Result<(), Stopped> {
         let mut seen_in = vec![0u32; self.values.len()];
         let key = self.key;
@@ -109,7 +111,7 @@ impl<'a> Set<'a> {
             let items = match &operation.value {
                 Value::Any => continue,
                 Value::Absent => &[],
-                value => value.items().ok_or(Stopped::Open("a call that the model does not know"))?,
+                value => value.items().ok_or(Stopped::Open("an operation is not supported by the model"))?,
             };
             let from = self.shown.len();
             let mark = self.reads.len() as u32 + 1;
@@ -139,7 +141,7 @@ impl<'a> Set<'a> {
         Ok(())
     }
 
-    /// Sorts the reads into a chain.
+    /// Sorts the reads into a chain under inclusion.
     fn rank(&mut self) -> Result<(), Stopped> {
         self.reads.sort_by_key(|read| (read.until - read.from, self.key.start(read.id)));
         let mut seen_in = vec![0u32; self.values.len()];
@@ -147,7 +149,7 @@ impl<'a> Set<'a> {
         for at in 0..self.reads.len() {
             let Read { from, until, .. } = self.reads[at];
             let mark = at as u32 + 1;
-            // How much of the read before is there.
+            // Number of elements shared with the previous read.
             let mut common = 0;
             for number in &self.shown[from..until] {
                 self.key.tick(&mut self.steps)?;
@@ -171,20 +173,23 @@ impl<'a> Set<'a> {
         Ok(())
     }
 
-    /// Of two reads neither shows all that the other does.
+    /// Builds the counterexample for two reads of which neither contains the other.
     fn incomparable(&self, at: usize, seen_in: &[u32]) -> Stopped {
         let (one, other) = (&self.reads[at - 1], &self.reads[at]);
         let mark = at as u32 + 1;
         let lacking = |number: &&u32| seen_in[**number as usize] != mark;
-        let of_one =
-            self.shown[one.from..one.until].iter().find(lacking).expect("it shows more than they have in common");
+        let of_one = self.shown[one.from..one.until]
+            .iter()
+            .find(lacking)
+            .expect("the first read has an element that the second does not");
         let in_one: FastSet<u32> = self.shown[one.from..one.until].iter().copied().collect();
         let of_other = self.shown[other.from..other.until].iter().find(|number| !in_one.contains(number));
-        let of_other = of_other.expect("it is at least as long, and lacks one");
+        let of_other =
+            of_other.expect("the second read is at least as large, so it has an element that the first does not");
         self.broken(Anomaly::Incomparable, vec![one.id, other.id], *of_one, Some(*of_other))
     }
 
-    /// Every call with its place; or two that stand against time.
+    /// Returns every operation with its position, or a violation if two positions contradict real time.
     fn places(&mut self) -> Result<Vec<(u32, Time, OperationId)>, Stopped> {
         let (key, ranks) = (self.key, self.reads.last().map_or(0, |read| read.rank + 1));
         let of_read = |rank: u32| 2 * rank + 1;
@@ -197,7 +202,7 @@ impl<'a> Set<'a> {
             }
         }
         placed.sort_unstable();
-        // The call of all earlier places that began last.
+        // Among the operations at earlier positions, the one that began last.
         let (mut latest, mut next) = (None::<(u32, Time, OperationId)>, 0);
         for at in 0..placed.len() {
             key.tick(&mut self.steps)?;
@@ -214,26 +219,31 @@ impl<'a> Set<'a> {
         Ok(placed)
     }
 
-    /// The call at the later place was over before the other began: the element that tells them apart.
+    /// Builds the counterexample for an operation at a later position (`after`) that ended before `before` began, using
+    /// an element that distinguishes them.
     fn against_time(&self, before: (u32, Time, OperationId), after: (u32, Time, OperationId)) -> Stopped {
         let rank = |place: u32| place / 2;
         let is_read = |place: u32| place % 2 == 1;
-        let of_add =
-            |id: OperationId| self.elements.find(&self.key.history.operation(id).value).expect("it was put in");
+        let of_add = |id: OperationId| {
+            self.elements.find(&self.key.history.operation(id).value).expect("the added element is registered")
+        };
         let read_of = |rank: u32| self.reads[self.reads.partition_point(|read| read.rank < rank)].id;
         match (is_read(before.0), is_read(after.0)) {
-            // A read lacks what had been added before it began.
+            // A read is missing an element that was added before it began.
             (true, false) => self.broken(Anomaly::Missing, vec![before.2], of_add(after.2), None),
-            // A read shows what was not yet added when it ended.
+            // A read contains an element whose add began after the read ended.
             (false, true) => self.broken(Anomaly::Torn, vec![after.2], of_add(before.2), None),
-            // The later of two reads shows less.
+            // The later of two reads contains fewer elements.
             (true, true) => {
                 let newer = |number: &&u32| self.first[**number as usize] > rank(before.0);
-                let read = self.reads.iter().find(|read| read.id == after.2).expect("it is a read");
-                let lost = self.shown[read.from..read.until].iter().find(newer).expect("a higher rank shows more");
+                let read = self.reads.iter().find(|read| read.id == after.2).expect("the operation is a read");
+                let lost = self.shown[read.from..read.until]
+                    .iter()
+                    .find(newer)
+                    .expect("a read of higher rank has more elements");
                 self.broken(Anomaly::Missing, vec![before.2, after.2], *lost, None)
             }
-            // Some read shows the later of two adds alone.
+            // Some read contains the later of two adds but not the earlier.
             (false, false) => {
                 let (shown, lacking) = (of_add(before.2), of_add(after.2));
                 self.broken(Anomaly::Missing, vec![read_of(rank(before.0))], lacking, Some(shown))
@@ -241,7 +251,8 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// What is told: the reads, and the adds of the elements that they tell apart, the first of them the culprit.
+    /// Builds a counterexample from the reads and the adds of the elements that distinguish them, with the add of
+    /// `culprit` first.
     fn broken(&self, anomaly: Anomaly, reads: Vec<OperationId>, culprit: u32, other: Option<u32>) -> Stopped {
         let (key, told) = (self.key, [Some(culprit), other].into_iter().flatten());
         let about: Vec<Value> = told.clone().map(|number| self.values[number as usize].clone()).collect();

@@ -1,14 +1,15 @@
-//! One key judged while it happens.
+//! Online linearizability check of one register key.
 //!
-//! The zones of [`crate::register`] kept open: for each block (a write, its observers, the swaps glued behind it) the
-//! smallest end `f` and the largest start `s`. Block `A` must precede `B` as soon as `f(A) < s(B)`; from then on no
-//! operation of `A` may start after `f(B)`, so `A` has a *limit*, the smallest such `f(B)`. An operation of `A` that
-//! started behind the limit makes a cycle. Once every call that is open, or still to come, starts behind the limit,
-//! `A` can have no more members and is forgotten. Memory is that of the calls and blocks that are open.
+//! This is an incremental form of the zones algorithm. For each block (a write, its observers, and the swaps chained
+//! after it) it tracks the earliest end `f` and the latest start `s`. Block `A` must precede `B` as soon as
+//! `f(A) < s(B)`. From then on no operation of `A` may start after `f(B)`, so `A` has a *limit*: the smallest such
+//! `f(B)`. An operation of `A` that started after the limit creates a cycle. Once every open or future operation starts
+//! after the limit, `A` can gain no more members and is forgotten. Memory use is proportional to the open operations
+//! and blocks.
 //!
-//! Forgetting also means that a value may be written again later without doubt about what a read saw. Where two open
-//! blocks hold the same value, the version in the answer decides; where that does not help, or the version is not that
-//! of the only write it could be, the key is *undecided* and nothing is claimed about it.
+//! Because old blocks are forgotten, a value can be written again later without making reads ambiguous. If two open
+//! blocks hold the same value, the version in the result decides. If it does not, or if the version does not match the
+//! only candidate write, the key becomes *undecided* and gets no verdict.
 
 use std::collections::VecDeque;
 
@@ -22,18 +23,18 @@ use crate::report::Anomaly;
 
 const NONE: CallId = CallId::MAX;
 
-/// Number of a cluster, given out in the order of opening.
+/// The number of a read group, assigned in creation order.
 pub(crate) type ClusterNumber = u32;
 
-/// What became of a return.
+/// The outcome of processing a legal return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// It belongs to this cluster, if to any.
+    /// The return was checked, and belongs to this read group if it has one.
     Judged(Option<ClusterNumber>),
     NotJudged,
 }
 
-/// A write that is known to have happened, and the write its swap replaced.
+/// A write that is known to have taken effect and, if it is a swap, the write that it replaced.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmed {
     pub(crate) cluster: ClusterNumber,
@@ -41,14 +42,14 @@ pub(crate) struct Confirmed {
     pub(crate) source: Option<ClusterNumber>,
 }
 
-/// Why a return is illegal.
+/// The reason a return is illegal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stop {
     pub(crate) anomaly: Anomaly,
     pub(crate) others: Vec<CallId>,
 }
 
-/// One write, known from its invocation on.
+/// One write, tracked from its invocation.
 #[derive(Clone, Debug)]
 struct Cluster {
     value: Value,
@@ -56,14 +57,14 @@ struct Cluster {
     expected: Option<Value>,
     writer: CallId,
     start: Time,
-    /// The block it belongs to, once something shows that the write happened.
+    /// The block that it belongs to, once the write is known to have taken effect.
     block: Option<u32>,
-    /// The cluster before it in its block.
+    /// The previous read group in its block.
     before: Option<ClusterNumber>,
     /// The swap that replaced it.
     swapped_by: Option<CallId>,
-    /// The smallest end in the block behind the observers: they must not have started later. The write itself began
-    /// before anything that could be behind it ended.
+    /// The earliest end among the operations that follow this group's observers in the block. No observer may start
+    /// later. The write itself needs no such check, because it began before any of those operations ended.
     limit_reads: Time,
 }
 
@@ -79,31 +80,31 @@ struct Block {
     clusters: Vec<ClusterNumber>,
 }
 
-/// A call that has begun and may still return.
+/// An operation that has been invoked and has not returned.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     start: Time,
     cluster: Option<ClusterNumber>,
 }
 
-/// Judges one key online.
+/// The online checker of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct OnlineKey {
     init: Value,
-    /// The version of each write is told before an answer can carry it.
+    /// Whether each write's version is announced before any result can carry it.
     told: bool,
     now: Time,
     pub(crate) undecided: bool,
     clusters: FastMap<ClusterNumber, Cluster>,
     next_cluster: ClusterNumber,
     by_value: FastMap<Value, Vec<ClusterNumber>>,
-    /// In order of `f`.
+    /// The open blocks, sorted by `f`.
     blocks: VecDeque<Block>,
     next_block: u32,
     pending: FastMap<CallId, Pending>,
-    /// Open calls that may still join an old block, in order of start; closed ones go at the next sweep.
+    /// Open operations that may still join an old block, in start order. Completed ones are removed at the next sweep.
     holding: VecDeque<(Time, CallId)>,
-    /// Clusters and open calls that were left by the last sweep.
+    /// Number of read groups and open operations that remained after the last sweep.
     swept_at: usize,
     confirmed: Option<Vec<Confirmed>>,
 }
@@ -133,17 +134,17 @@ impl OnlineKey {
         key
     }
 
-    /// Blocks, open calls and writes in memory.
+    /// Returns the number of blocks, open operations and writes in memory.
     pub(super) fn held(&self) -> usize {
         self.blocks.len() + self.pending.len() + self.clusters.len()
     }
 
     pub(super) fn on_version(&mut self, id: CallId, version: Value) {
         let open = self.pending.get(&id).and_then(|pending| pending.cluster);
-        // A write of unknown outcome is not pending any more, but may still be seen.
+        // A write with an unknown outcome is no longer pending, but may still be observed.
         let unknown = || self.clusters.iter().find(|(_, cluster)| cluster.writer == id).map(|(number, _)| *number);
         let Some(number) = open.or_else(unknown) else { return };
-        let cluster = self.clusters.get_mut(&number).expect("open");
+        let cluster = self.clusters.get_mut(&number).expect("the read group is open");
         let known = cluster.version.get_or_insert_with(|| version.clone());
         if *known != version && !self.told {
             self.undecided = true;
@@ -151,7 +152,7 @@ impl OnlineKey {
         }
     }
 
-    /// Remembers every write that is known to have happened; memory then follows the length of the history.
+    /// Starts recording every confirmed write. Memory then grows with the length of the history.
     pub(crate) fn keep_confirmed(&mut self) {
         self.confirmed = Some(vec![Confirmed { cluster: 0, writer: NONE, source: None }]);
     }
@@ -163,7 +164,7 @@ impl OnlineKey {
     pub(crate) fn on_invoke(&mut self, id: CallId, call: &Operation) -> Option<ClusterNumber> {
         self.pass_to(call.invoke);
         if !ModelKind::Register.knows(call.kind) {
-            // A register is all that is known here, and what another call leaves behind cannot be told.
+            // Only registers are supported, and the state after any other operation is unknown.
             self.forget_everything();
         }
         if self.undecided {
@@ -178,7 +179,7 @@ impl OnlineKey {
             self.holding.push_back((call.invoke, id));
         }
         let before = self.pending.insert(id, Pending { start: call.invoke, cluster });
-        assert!(before.is_none(), "call {id} is already open");
+        assert!(before.is_none(), "operation {id} is already open");
         cluster
     }
 
@@ -189,14 +190,14 @@ impl OnlineKey {
         if self.undecided {
             return Ok(Answer::NotJudged);
         }
-        let Pending { start, cluster } = *self.pending.get(&id).expect("a call returns after its invocation");
+        let Pending { start, cluster } = *self.pending.get(&id).expect("an operation is invoked before it returns");
         let answer = match (call.kind, call.outcome) {
             (Kind::Read, Outcome::Ok) if call.value == Value::Any || call.level.is_eventual() => {
                 Ok(Answer::Judged(None))
             }
             (Kind::Read, Outcome::Ok) => self.observe(id, start, &call.value, call.version()),
             (Kind::Write | Kind::Cas, Outcome::Ok) => {
-                let cluster = cluster.expect("a write opened a cluster");
+                let cluster = cluster.expect("every write has a read group");
                 self.written(id, cluster, call.version())
             }
             (Kind::Write, Outcome::Fail) => self.take_back(cluster),
@@ -217,7 +218,7 @@ impl OnlineKey {
     }
 
     fn pass_to(&mut self, time: Time) {
-        assert!(time >= self.now, "calls of a key come in the order of time");
+        assert!(time >= self.now, "the events of a key must arrive in time order");
         self.now = time;
     }
 
@@ -243,12 +244,15 @@ impl OnlineKey {
     fn open_block(&mut self, root: ClusterNumber, f: Time, f_by: CallId) {
         let number = self.next_block;
         self.next_block += 1;
-        let cluster = self.clusters.get_mut(&root).expect("open");
+        let cluster = self.clusters.get_mut(&root).expect("the read group is open");
         cluster.block = Some(number);
         if let Some(confirmed) = &mut self.confirmed {
             confirmed.push(Confirmed { cluster: root, writer: cluster.writer, source: None });
         }
-        assert!(self.blocks.back().is_none_or(|last| last.f <= f), "first ends come in order");
+        assert!(
+            self.blocks.back().is_none_or(|last| last.f <= f),
+            "blocks must be created in order of their earliest end"
+        );
         self.blocks.push_back(Block {
             number,
             f,
@@ -278,11 +282,11 @@ impl OnlineKey {
         if !self.confirm(number, id)? {
             return Ok(Answer::NotJudged);
         }
-        let cluster = self.clusters.get_mut(&number).expect("open");
+        let cluster = self.clusters.get_mut(&number).expect("the read group is open");
         if let Some(version) = version
             && *cluster.version.get_or_insert_with(|| version.clone()) != *version
         {
-            // An answer was taken for that of this write, and was another's.
+            // A result was attributed to this write, but its version shows that it came from another.
             self.undecided = true;
             return Ok(Answer::NotJudged);
         }
@@ -291,10 +295,11 @@ impl OnlineKey {
         Ok(Answer::Judged(Some(number)))
     }
 
-    /// Which cluster an observer of this value belongs to; `None` makes the key undecided.
+    /// Returns the read group of an observer of `value`. If that is ambiguous, marks the key undecided and returns
+    /// `None`.
     fn attribute(&mut self, value: &Value, version: Option<&Value>) -> Result<Option<ClusterNumber>, Stop> {
         if self.by_value.get(value).is_some_and(|candidates| candidates.len() > 1) {
-            // Perhaps all but one are over.
+            // A sweep may forget all but one candidate.
             self.sweep();
         }
         let candidates = self.by_value.get(value).map(Vec::as_slice).unwrap_or_default();
@@ -303,8 +308,8 @@ impl OnlineKey {
             [] => return Err(Stop { anomaly: Anomaly::NeverWritten, others: Vec::new() }),
             [one] => {
                 let one = *one;
-                // By value this is the one write, but its version is another's: that of a write which is over and
-                // forgotten, or of none. A miss may carry the version of any floor.
+                // The value matches only this write, but the version belongs to a forgotten write or to none. A miss is
+                // exempt, because it may carry any floor version.
                 let is_another = |version: &Value| known(&one).map_or(self.told, |known| known != version);
                 if (self.told || *value != self.init) && version.is_some_and(is_another) {
                     self.undecided = true;
@@ -332,20 +337,21 @@ impl OnlineKey {
         Ok(None)
     }
 
-    /// An observer tells the version of a write whose own answer has not. The initial value keeps none: it may be read
-    /// under the version of any floor.
+    /// Records a version that an observer reported for a write whose own result has not given one. The initial value
+    /// gets none, because it may be read with any floor version.
     fn name_version(&mut self, number: ClusterNumber, version: Option<&Value>) {
-        let cluster = self.clusters.get_mut(&number).expect("open");
+        let cluster = self.clusters.get_mut(&number).expect("the read group is open");
         if cluster.version.is_none() && cluster.writer != NONE {
             cluster.version = version.cloned();
         }
     }
 
-    /// Notes that a write happened, and with it the writes on which its swaps stand. False if the key is undecided.
+    /// Marks a write as having taken effect, and likewise the writes that it depends on through swaps. Returns `false`
+    /// if the key becomes undecided.
     fn confirm(&mut self, number: ClusterNumber, by: CallId) -> Result<bool, Stop> {
         let mut path = vec![number];
         loop {
-            let last = *path.last().expect("not empty");
+            let last = *path.last().expect("the path is not empty");
             let cluster = &self.clusters[&last];
             if cluster.block.is_some() {
                 path.pop();
@@ -362,17 +368,17 @@ impl OnlineKey {
             }
             path.push(source);
         }
-        // From the root outwards, each swap joins the block of its source.
+        // Starting from the root, each swap joins the block of its source.
         while let Some(number) = path.pop() {
-            let expected = self.clusters[&number].expected.clone().expect("only swaps are left");
+            let expected = self.clusters[&number].expected.clone().expect("only swaps remain on the path");
             let Some(source) = self.attribute(&expected, None)? else { return Ok(false) };
             let (writer, start) = (self.clusters[&number].writer, self.clusters[&number].start);
-            let of_source = self.clusters.get_mut(&source).expect("open");
+            let of_source = self.clusters.get_mut(&source).expect("the read group is open");
             if let Some(other) = of_source.swapped_by.replace(writer) {
                 return Err(Stop { anomaly: Anomaly::SwappedTwice, others: vec![other, writer] });
             }
             let block = of_source.block;
-            let cluster = self.clusters.get_mut(&number).expect("open");
+            let cluster = self.clusters.get_mut(&number).expect("the read group is open");
             (cluster.block, cluster.before) = (block, Some(source));
             if let Some(confirmed) = &mut self.confirmed {
                 confirmed.push(Confirmed { cluster: number, writer, source: Some(source) });
@@ -384,7 +390,8 @@ impl OnlineKey {
         Ok(true)
     }
 
-    /// Something behind the observers of this cluster, in its block, ends now for the first time.
+    /// Sets the read limit of this group and its predecessors to the current time, unless they already have one. Called
+    /// when a later operation of the block first ends.
     fn set_limit_reads(&mut self, mut number: ClusterNumber) {
         loop {
             let now = self.now;
@@ -398,7 +405,8 @@ impl OnlineKey {
         }
     }
 
-    /// A member with this start joins the block of the cluster: the block's largest start may grow.
+    /// Adds an operation that began at `start` to the group's block, and checks the limits if the block's latest start
+    /// grows.
     fn join(&mut self, number: ClusterNumber, start: Time, by: CallId) -> Result<(), Stop> {
         let block = self.block_mut(number);
         if start > block.s {
@@ -420,14 +428,14 @@ impl OnlineKey {
     }
 
     fn block_mut(&mut self, of: ClusterNumber) -> &mut Block {
-        let number = self.clusters[&of].block.expect("a confirmed cluster has a block");
+        let number = self.clusters[&of].block.expect("a confirmed read group has a block");
         let at = self.blocks.partition_point(|block| block.number < number);
         &mut self.blocks[at]
     }
 
-    /// A write that definitely failed: nobody may have seen it.
+    /// Removes a write that definitely failed. It is a violation if the write was already observed.
     fn take_back(&mut self, cluster: Option<ClusterNumber>) -> Result<Answer, Stop> {
-        let number = cluster.expect("a write opened a cluster");
+        let number = cluster.expect("every write has a read group");
         let cluster = &self.clusters[&number];
         if cluster.block.is_some() {
             return Err(Stop { anomaly: Anomaly::AbortedRead, others: vec![cluster.writer] });
@@ -445,12 +453,12 @@ impl OnlineKey {
         clusters.iter().map(|number| self.clusters[number].writer).collect()
     }
 
-    /// Forgets the blocks, and the clusters inside chains, that can have no more members.
+    /// Forgets the blocks, and the read groups within chains, that can gain no more members.
     fn sweep(&mut self) {
         self.holding.retain(|(_, id)| self.pending.contains_key(id));
         let horizon = self.holding.front().map_or(self.now, |(start, _)| self.now.min(*start));
         let mut gone = Vec::new();
-        // A block stays while a write of it is open: its return still has to be told apart from a stranger's.
+        // Keep a block while one of its writes is open, because that write's return still has to be matched to it.
         let open: FastSet<ClusterNumber> = self.pending.values().filter_map(|pending| pending.cluster).collect();
         self.blocks.retain_mut(|block| {
             let closed = block.limit < horizon;

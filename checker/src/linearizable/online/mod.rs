@@ -1,9 +1,10 @@
-//! Judging while it happens: invocations and returns in the order of time, the first illegal return at once.
+//! Online linearizability checking of registers: consumes invocations and returns in time order, and reports the first
+//! illegal return immediately.
 //!
-//! Here are many keys, and what can be said of them so far; how one is judged says `key.rs`. Its memory is that of the
-//! calls that are open and of what they may still observe.
+//! This module tracks many keys and their status so far; `OnlineKey` checks a single key. Memory use is proportional to
+//! the open operations and the writes that they may still observe.
 //!
-//! What it cannot judge: failed compare-and-sets that do not say what they saw. They are counted.
+//! Failed compare-and-sets that do not report the value they saw cannot be checked. They are only counted.
 
 mod key;
 
@@ -15,39 +16,39 @@ use crate::options::Options;
 use crate::report::{Anomaly, Verdict};
 pub(crate) use key::{Answer, Confirmed, OnlineKey, Stop};
 
-/// The caller's number for a call.
+/// A caller-chosen identifier of an operation.
 pub type CallId = u64;
 
-/// A return that no order explains.
+/// A return that no order of the operations explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Illegal {
     /// The key.
     pub key: KeyId,
-    /// When it returned.
+    /// The time of the return.
     pub at: Time,
-    /// What kind of violation.
+    /// The kind of violation.
     pub anomaly: Anomaly,
-    /// The call whose return was illegal.
+    /// The operation whose return was illegal.
     pub call: CallId,
-    /// Calls that it cannot be ordered with, as far as they are still known.
+    /// The operations that it conflicts with, as far as they are still in memory.
     pub others: Vec<CallId>,
 }
 
-/// What an online judge can say at any moment.
+/// The status of an online check so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Keys on which nothing is claimed, because an answer could have come from several writes.
+    /// Number of keys without a verdict, because a result could have come from more than one write.
     pub undecided_keys: usize,
-    /// Failed compare-and-sets that said only what the value was not.
+    /// Number of failed compare-and-sets that were not checked, because they only imply what the value was not.
     pub unjudged_calls: u64,
-    /// Illegal returns so far.
+    /// Number of illegal returns so far.
     pub illegal: u64,
-    /// Blocks and open calls held in memory now.
+    /// Number of blocks and open operations currently in memory.
     pub held: usize,
 }
 
 impl Standing {
-    /// Ok only if everything was judged.
+    /// Returns the verdict so far. It is `Ok` only if every operation was checked.
     pub fn verdict(&self) -> Verdict {
         if self.illegal > 0 {
             Verdict::Violation
@@ -59,20 +60,20 @@ impl Standing {
     }
 }
 
-/// Judges many keys online.
+/// An online linearizability checker for many register keys.
 #[derive(Clone, Debug)]
 pub struct Online {
     init: Value,
     failed_cas: FailedCas,
     keys: FastMap<KeyId, OnlineKey>,
-    /// The version under which the initial value is read, where all versions are told.
+    /// The version that reads of the initial value carry, if all versions are announced in advance.
     init_version: Option<Value>,
     unjudged_calls: u64,
     illegal: u64,
 }
 
 impl Online {
-    /// A judge that has seen nothing.
+    /// Creates a checker with an empty history.
     pub fn new(options: &Options) -> Self {
         Online {
             init: options.init.clone(),
@@ -84,38 +85,41 @@ impl Online {
         }
     }
 
-    /// Versions are told ([`Self::on_version`]) before an answer can carry them, and reads of the initial value carry this
-    /// one, in keys that come from now on: no answer is taken for that of a write whose version is not known yet.
+    /// Declares that each write's version is announced with [`Self::on_version`] before any result can carry it, and
+    /// that reads of the initial value carry the version `init`. A result is then never attributed to a write whose
+    /// version is still unknown. Applies to keys first seen after this call.
     #[must_use]
     pub fn with_versions_told(mut self, init: Value) -> Self {
         self.init_version = Some(init);
         self
     }
 
-    /// A call begins, at `call.invoke`. What it will read is not known yet; what it writes is.
+    /// Records that an operation was invoked at `call.invoke`. The value it writes is known at this point; the value it
+    /// reads is not.
     ///
     /// # Panics
-    /// If calls of one key do not come in the order of time, or an open number is used again.
+    /// If the events of a key are not in time order, or if the ID of an open operation is reused.
     pub fn on_invoke(&mut self, id: CallId, call: &Operation) {
         let Online { init, init_version, .. } = self;
         let new = || OnlineKey::new(init.clone(), init_version.clone());
         self.keys.entry(call.key).or_insert_with(new).on_invoke(id, call);
     }
 
-    /// The version of a write is known before its answer comes, if one ever does. Of several the first counts; if an
-    /// answer with another version was taken for that of this write, the key is undecided.
+    /// Announces the version of a write before its result arrives, if it ever does. Only the first announcement is
+    /// used. If a result with a different version was already attributed to this write, the key becomes undecided.
     pub fn on_version(&mut self, id: CallId, key: KeyId, version: Value) {
         if let Some(key) = self.keys.get_mut(&key) {
             key.on_version(id, version);
         }
     }
 
-    /// A call ends, at `call.ret`, with what it saw. An unknown outcome is reported when it is known to be unknown.
+    /// Records that an operation returned at `call.ret`, with its result. Report an unknown outcome as soon as it is
+    /// known to be unknown.
     ///
     /// # Panics
-    /// If the call was not invoked, or calls of one key do not come in the order of time.
+    /// If the operation was not invoked, or if the events of a key are not in time order.
     pub fn on_return(&mut self, id: CallId, call: &Operation) -> Result<(), Illegal> {
-        let key = self.keys.get_mut(&call.key).expect("a call returns after its invocation");
+        let key = self.keys.get_mut(&call.key).expect("an operation is invoked before it returns");
         match key.on_return(id, call, self.failed_cas) {
             Ok(Answer::Judged(_)) => Ok(()),
             Ok(Answer::NotJudged) => {
@@ -129,12 +133,12 @@ impl Online {
         }
     }
 
-    /// Whether nothing is claimed about this key, because an answer could have come from several writes.
+    /// Returns whether the key has no verdict, because a result could have come from more than one write.
     pub fn is_undecided(&self, key: KeyId) -> bool {
         self.keys.get(&key).is_some_and(|key| key.undecided)
     }
 
-    /// What can be said so far.
+    /// Returns the status so far.
     pub fn standing(&self) -> Standing {
         Standing {
             undecided_keys: self.keys.values().filter(|key| key.undecided).count(),

@@ -1,9 +1,10 @@
-//! Depth first: follow one order as far as it goes, fewest optional calls first.
+//! Depth-first linearizability search: follows one order as far as possible, preferring the fewest optional calls.
 //!
-//! Finds a witness fast where there are many, and needs memory only for the dead ends it remembers. To prove that
-//! there is none it must see every configuration; breadth first does that better.
+//! It finds a witness quickly when there are many, and needs memory only for the memoized dead ends. To prove that no
+//! witness exists it must visit every configuration, which breadth-first search does better.
 //!
-//! Source: Wing, Gong, *Testing and verifying concurrent objects* (JPDC 1993), with Lowe's memory of configurations.
+//! See Wing and Gong, *Testing and verifying concurrent objects* (JPDC 1993), with Lowe's memoization of
+//! configurations.
 
 use super::Answer;
 use super::explorer::{Configuration, Explorer, Identity};
@@ -11,11 +12,11 @@ use super::window::{Event, Step};
 use crate::history::value::FastSet;
 use crate::model::Model;
 
-/// Judges all calls of the explorer.
+/// Searches for a linearization of all the explorer's calls.
 pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>) -> Answer {
     let mut stack: Vec<(usize, Configuration<N>)> = vec![(0, explorer.initial())];
     let mut dead: FastSet<(usize, Identity<N>)> = FastSet::default();
-    // The latest event at which an order got stuck.
+    // The latest event at which any order got stuck.
     let mut farthest = 0;
     while let Some((event, mut configuration)) = stack.pop() {
         explorer.window.seek(event);
@@ -38,7 +39,7 @@ pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>)
         let slot = explorer.window.slot(call);
         let begin = stack.len();
         explorer.for_each_next(&configuration, call, |next| stack.push((stuck_at, next)));
-        // The last is tried first: the call that must return, then the others by slot, optional ones last.
+        // The top of the stack is tried first: the call that must return, then the others by slot, optional ones last.
         stack[begin..].reverse();
         if let Some(direct) = (begin..stack.len()).find(|at| stack[*at].1.has(slot)) {
             let last = stack.len() - 1;
@@ -50,7 +51,8 @@ pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>)
     explorer.violation(last)
 }
 
-/// Passes events as long as the configuration need not choose; the return at which it must, or `None` at the end.
+/// Advances through events until the configuration must make a choice. Returns the return event that forces the choice,
+/// or `None` at the end of the history.
 fn follow<M: Model, const N: usize>(
     explorer: &mut Explorer<'_, M, N>,
     configuration: &mut Configuration<N>,

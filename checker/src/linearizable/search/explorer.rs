@@ -1,12 +1,12 @@
-//! What both engines share: configurations, their successors, and the trail of the witness.
+//! Search machinery shared by both engines: configurations, their successors, and the trail that records the witness.
 //!
-//! A configuration is (model state, which open calls have taken effect, how many optional calls of each kind were
-//! used). A successor takes one more call. Three things keep the successors few:
-//! - Calls that change nothing are taken as soon as they are legal, which is never worse.
-//! - A write that was open when another write hid the state before it may have happened just before that one, unseen.
-//!   Such *hidden* calls are only marked; when one of them returns it is placed there after the fact. The same holds for
-//!   a call that would have changed nothing in the state that was just left.
-//! - So a write is taken before its return only if somebody waits for what it leaves.
+//! A configuration consists of the model state, the open calls that have taken effect, and the number of optional calls
+//! used from each class. A successor linearizes one more call. Three rules prune the successors:
+//! - A read-only call is linearized as soon as it is legal, which never loses a solution.
+//! - A write that was open when another write overwrote the state may have taken effect, unobserved, just before that
+//!   write. Such a *hidden* call is only marked, and is inserted at that point when it returns. The same applies to a
+//!   call that would have been a no-op in the previous state.
+//! - A write is therefore linearized before its return only if another call needs the state it produces.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,21 +19,22 @@ use crate::report::Blocked;
 
 pub(crate) const NO_TRAIL: u32 = u32::MAX;
 
-/// One state a key may be in, between two events.
+/// A possible state of a key between two events.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Configuration<const N: usize> {
     pub(crate) state: u32,
-    /// Number of the interned vector of used optional calls.
+    /// Id of the interned vector that counts the optional calls used per class.
     pub(crate) used: u32,
-    /// Open slots whose call has taken effect.
+    /// Bit set of the open slots whose call has taken effect.
     pub(crate) taken: [u64; N],
-    /// Open slots whose call may have happened unseen, before the state was last hidden or left.
+    /// Bit set of the open slots whose call may have taken effect unobserved, before the state was last overwritten or
+    /// changed.
     pub(crate) hidden: [u64; N],
-    /// Last step of the order that led here; not part of its identity.
+    /// The last trail step of the order that led here. Not part of the configuration's identity.
     pub(crate) trail: u32,
 }
 
-/// What makes two configurations the same.
+/// The fields that identify a configuration, for deduplication.
 pub(crate) type Identity<const N: usize> = (u32, u32, [u64; N], [u64; N]);
 
 impl<const N: usize> Configuration<N> {
@@ -54,7 +55,7 @@ impl<const N: usize> Configuration<N> {
         self.hidden[slot / 64] &= !(1 << (slot % 64));
     }
 
-    /// Can whatever is hidden in the other be hidden in this one?
+    /// Returns whether this configuration's hidden set includes all of `other`'s.
     pub(crate) fn hides_more(&self, other: &Self) -> bool {
         self.hidden.iter().zip(&other.hidden).all(|(own, other)| other & !own == 0)
     }
@@ -64,7 +65,8 @@ impl<const N: usize> Configuration<N> {
     }
 }
 
-/// The lost state, and the events after which it stays lost, and after which it hurts nobody.
+/// The model's lost state, in which no result is legal until an overwrite. Records the last invocation that overwrites
+/// it and the last one that is illegal in it.
 #[derive(Clone, Copy, Debug)]
 struct Lost {
     state: u32,
@@ -72,7 +74,7 @@ struct Lost {
     last_hurt: usize,
 }
 
-/// The state of a search that does not depend on its order.
+/// Search state that is independent of the traversal order.
 pub(crate) struct Explorer<'a, M, const N: usize> {
     pub(crate) calls: &'a [Call],
     pub(crate) model: M,
@@ -87,7 +89,7 @@ pub(crate) struct Explorer<'a, M, const N: usize> {
 
 impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     pub(crate) fn new(calls: &'a [Call], window: Window, model: M, clock: &'a Clock, stop: &'a AtomicBool) -> Self {
-        assert!(window.width() <= 64 * N, "the caller chooses the width");
+        assert!(window.width() <= 64 * N, "the caller must choose N large enough for the window");
         let counts = Counts::new(window.classes.len());
         Explorer { calls, model, window, trail: Trail::default(), states: 0, counts, clock, stop, lost: None }
     }
@@ -96,7 +98,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         Configuration { state: self.model.initial(), used: 0, taken: [0; N], hidden: [0; N], trail: NO_TRAIL }
     }
 
-    /// A required call begins: where it changes nothing and is legal, it takes effect.
+    /// Handles the invocation of a required call. A read-only call that is legal takes effect immediately.
     pub(crate) fn begin(&mut self, configuration: &mut Configuration<N>, number: u32) {
         let call = self.calls[number as usize];
         if call.pure && self.model.step(configuration.state, call.op).is_some() {
@@ -105,8 +107,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         }
     }
 
-    /// Calls `found` with each configuration in which one more call has taken effect on the way to the return of
-    /// `wanted`: the wanted call unseen, open calls in the order of their slots, then optional ones.
+    /// Calls `found` with each successor that linearizes one more call before the return of `wanted`. The order is:
+    /// `wanted` as a hidden call, open calls by slot, then optional calls.
     pub(crate) fn for_each_next(
         &mut self,
         from: &Configuration<N>,
@@ -122,7 +124,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         for slot in 0..self.window.open.len() {
             let Some(number) = self.window.open[slot] else { continue };
             let call = self.calls[number as usize];
-            // A legal pure call was taken when its state came up.
+            // A legal read-only call was already linearized when this state was reached.
             if from.has(slot) || call.pure {
                 continue;
             }
@@ -161,11 +163,11 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         }
     }
 
-    /// Need a call that tells nothing be taken before it returns, to come to this state?
+    /// Returns whether a call that observes nothing must be linearized before its return, to reach `state`.
     ///
-    /// Not if it changes nothing (then it can be hidden when the state is left), unless it covers others; and not to lose
-    /// the state (whatever can be done there can be done without). Where every change hides what was before, only if
-    /// somebody waits.
+    /// A no-op need not be, because it can be hidden when the state changes, unless it lets other calls be hidden.
+    /// Entering the lost state never helps: anything possible there is possible without it. In a model where every
+    /// change is an overwrite, the call is needed only if another call is waiting for `state`.
     fn is_worth_taking(&mut self, from: &Configuration<N>, slot: usize, state: u32, op: u32) -> bool {
         if state == from.state {
             return self.covers(from, slot, op);
@@ -173,8 +175,9 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         !self.model.always_hides() && !self.model.is_lost(state) || self.is_awaited(from, state)
     }
 
-    /// Could an open call be hidden by this one that cannot be yet? Where every change hides what was before, that call
-    /// may as well be taken after whatever this state is needed for; not if that is a swap, which leaves the state.
+    /// Returns whether `op` could hide an open call that is not yet hidden. If every change is an overwrite, that call
+    /// can equally be linearized after the calls that need this state, unless one of them is a swap, which changes the
+    /// state.
     fn covers(&self, from: &Configuration<N>, own: usize, op: u32) -> bool {
         let may_be_covered = |slot: usize| {
             let call = self.window.open[slot].map(|number| self.calls[number as usize]);
@@ -184,7 +187,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         self.model.hides(op) && leaves && (0..self.window.open.len()).any(may_be_covered)
     }
 
-    /// The open calls that may have happened unseen once this call has taken effect.
+    /// Returns the open calls that may have taken effect unobserved once `op` has been applied.
     fn hidden_after(&mut self, from: &Configuration<N>, state: u32, op: u32) -> [u64; N] {
         let mut hidden = from.hidden;
         let hides = self.model.hides(op);
@@ -208,8 +211,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         self.trail.push(Taken { parent, call, event: self.window.next as u32 })
     }
 
-    /// Is there a call that waits for exactly this state? Where a write hides all that was before, an optional one
-    /// is worth taking only if something observes it before the next.
+    /// Returns whether some call is illegal now but legal in `state`. If writes overwrite the whole state, an optional
+    /// write is useful only when it is observed before the next write.
     fn is_awaited(&mut self, from: &Configuration<N>, state: u32) -> bool {
         let open = (0..self.window.open.len()).filter(|slot| !from.has(*slot));
         let open = open.filter_map(|slot| self.window.open[slot]).map(|number| self.calls[number as usize].op);
@@ -217,7 +220,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         ops.any(|op| self.model.step(from.state, op).is_none() && self.model.step(state, op).is_some())
     }
 
-    /// Can no answer to come be legal any more?
+    /// Returns whether the configuration is stuck in the lost state, with a call ahead that can never be legal.
     fn is_hopeless(&mut self, configuration: &Configuration<N>) -> bool {
         if !self.model.is_lost(configuration.state) {
             return false;
@@ -270,14 +273,14 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         configuration
     }
 
-    /// Has one used at most as many optional calls of every kind as the other?
+    /// Returns whether `one` uses at most as many optional calls as `other` in every class.
     pub(crate) fn used_at_most(&self, one: u32, other: u32) -> bool {
         self.counts.at_most(one, other)
     }
 
-    /// Counts one more state and checks the budget, with this many configurations held.
+    /// Counts one explored state and checks the budget, given the number of configurations in memory.
     pub(crate) fn count(&mut self, configurations: usize) -> Result<(), &'static str> {
-        // Few, since a state may be a set of a hundred thousand elements.
+        // Small, because one state can be expensive: it may be a set of 100,000 elements.
         const STATES_A_LOOK: u64 = 16;
         self.states += 1;
         let bytes = self.bytes(configurations);
@@ -287,7 +290,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         self.look(bytes)
     }
 
-    /// Looks at the other engine and at the time, with so many bytes held.
+    /// Checks the other engine's stop flag and the full budget, including time, with `bytes` in use.
     pub(crate) fn look(&self, bytes: usize) -> Result<(), &'static str> {
         if self.stop.load(Ordering::Relaxed) {
             return Err("another engine was faster");
@@ -295,8 +298,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         self.clock.ended(self.states, bytes).map_or(Ok(()), Err)
     }
 
-    /// What a search holds that has this many configurations: lists and tables have room to grow, while a table grows
-    /// there are two of it, and to compact the trail takes half as much again.
+    /// Estimates memory use for this number of configurations. Allows for spare capacity, for the second copy of a
+    /// table while it grows, and for 50% extra while the trail is compacted.
     fn bytes(&self, configurations: usize) -> usize {
         configurations * 4 * std::mem::size_of::<Configuration<N>>()
             + self.trail.steps.len() * 3 * std::mem::size_of::<Taken>()
@@ -304,14 +307,14 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
             + self.model.bytes()
     }
 
-    /// Why there is no answer, with the window before the return that was not placed.
+    /// Describes where the budget ran out, with the calls open before the return that could not be linearized.
     pub(crate) fn blocked(&self, budget: &'static str) -> Blocked {
         let window = self.window.open.iter().flatten().map(|number| self.calls[*number as usize].id).collect();
         Blocked { budget, proven_until: self.window.returned_before(), window }
     }
 
-    /// The operations that leave no order: all that began until this call returned. Where a lost state was given up
-    /// before an answer showed it, also what began until the answers that would have.
+    /// Builds the counterexample: all operations invoked before `last` returned. If a lost state was pruned before a
+    /// result exposed it, the range extends to the results that would have.
     pub(crate) fn violation(&mut self, last: u32) -> Answer {
         let last = &self.calls[last as usize];
         let mut until = last.end;
@@ -323,7 +326,8 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
             let to_come = calls.iter().filter(|call| call.start > last.end).filter(hurt).map(|call| call.end).min();
             until = until.max(open.unwrap_or(until)).max(to_come.unwrap_or(until));
         }
-        // A call that adds up is part of what later answers show, and one that takes something away shows it itself.
+        // In a cumulative model, later results include the effect of a call, and a call that removes something also
+        // observes it. Extend the range until such calls have returned.
         while !self.model.always_hides() {
             let begun = self.calls.iter().filter(|call| call.start <= until && call.observes && !call.pure);
             match begun.filter(|call| !call.optional).map(|call| call.end).max() {
@@ -336,9 +340,9 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
         Answer::Violation(invoked.map(|call| call.id).chain([last.id]).collect())
     }
 
-    /// The order behind a configuration, with the unseen calls put where nothing saw them.
+    /// Returns the linearization that ends at `trail`, with each hidden call inserted where nothing could observe it.
     pub(crate) fn witness(&mut self, trail: u32) -> Vec<u32> {
-        // The seen calls, each with the event at which it was taken and the state before it.
+        // The non-hidden calls, each with the time at which it was linearized and the preceding state.
         let mut seen: Vec<(u32, Time, u32)> = Vec::new();
         let mut unseen: Vec<(usize, u32)> = Vec::new();
         let mut state = self.model.initial();
@@ -347,7 +351,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
                 let at = self.window.events[event as usize].at;
                 seen.push((call, at, state));
                 let op = self.calls[call as usize].op;
-                state = self.model.step(state, op).expect("it was taken because it was legal");
+                state = self.model.step(state, op).expect("the call was legal when it was linearized");
                 continue;
             }
             let call = call & !UNSEEN;
@@ -357,7 +361,7 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
                 let hides = self.model.hides(self.calls[other as usize].op);
                 taken_at >= start && (hides || self.model.step(state, op) == Some(state))
             });
-            unseen.push((before.expect("it was marked as hidden there"), call));
+            unseen.push((before.expect("a hidden call has a position where it was marked hidden"), call));
         }
         unseen.sort_by_key(|(before, _)| *before);
         let mut unseen = unseen.into_iter().peekable();
@@ -372,10 +376,10 @@ impl<'a, M: Model, const N: usize> Explorer<'a, M, N> {
     }
 }
 
-/// Marks a step of the trail whose call happened unseen, some steps earlier.
+/// Flags a trail step whose call took effect unobserved, some steps earlier.
 const UNSEEN: u32 = 1 << 31;
 
-/// One step of an order: which call was taken, and at which event.
+/// One step of a linearization: a call and the event at which it was linearized.
 #[derive(Clone, Copy, Debug)]
 struct Taken {
     parent: u32,
@@ -383,7 +387,7 @@ struct Taken {
     event: u32,
 }
 
-/// The steps of all orders that are still alive, as a tree that grows at its leaves.
+/// The steps of all live partial linearizations, stored as a tree with parent pointers.
 #[derive(Default)]
 pub(crate) struct Trail {
     steps: Vec<Taken>,
@@ -407,13 +411,13 @@ impl Trail {
         order
     }
 
-    /// Has it grown so much that throwing away dead steps is worth the walk?
+    /// Returns whether the trail has grown enough to justify compaction.
     pub(crate) fn is_overgrown(&self) -> bool {
         const WORTHWHILE_STEPS: usize = 1 << 16;
         self.steps.len() > 2 * self.kept + WORTHWHILE_STEPS
     }
 
-    /// Throws away the steps that lead to none of these leaves.
+    /// Removes the steps that lead to none of `leaves`, and updates the leaves to their new indices.
     pub(crate) fn compact<'t>(&mut self, leaves: impl Iterator<Item = &'t mut u32>) {
         let leaves: Vec<&mut u32> = leaves.collect();
         let mut alive = vec![false; self.steps.len()];
@@ -442,7 +446,7 @@ impl Trail {
     }
 }
 
-/// Interned vectors of counts; number 0 is all zeros.
+/// Interned vectors of per-class counts. Id 0 is all zeros.
 struct Counts {
     all: Vec<Box<[u32]>>,
     by_counts: FastMap<Box<[u32]>, u32>,

@@ -1,12 +1,12 @@
-//! Breadth first: carry every state the key may be in, event by event.
+//! Breadth-first linearizability search: tracks every possible state of the key, event by event.
 //!
-//! Calls are placed as late as possible: only when one returns must it have taken effect, together with whatever had
-//! to come before it. Of two configurations that differ only in the optional calls used, the one that used fewer
-//! wins. When none survives a return, nothing can explain the history up to there, so an illegal history is found at
-//! its first illegal return. Memory follows concurrency, not length, except for the trail of the witness, which is
-//! compacted as it grows.
+//! Calls are linearized as late as possible: only when a call returns must it, and everything that has to precede it,
+//! have taken effect. Of two configurations that differ only in the optional calls used, the one that used fewer
+//! dominates. If no configuration survives a return, the history up to that point is not linearizable, so a violation
+//! is found at its first illegal return. Memory depends on concurrency, not on history length, except for the witness
+//! trail, which is compacted as it grows.
 //!
-//! Source: Lowe, *Testing for linearizability* (CCPE 2017), just-in-time linearization.
+//! See Lowe, *Testing for linearizability* (CCPE 2017), just-in-time linearization.
 
 use super::Answer;
 use super::explorer::{Configuration, Explorer, Identity};
@@ -14,7 +14,7 @@ use super::window::{Event, Step};
 use crate::history::value::{FastMap, FastSet};
 use crate::model::Model;
 
-/// Judges all calls of the explorer.
+/// Searches for a linearization of all the explorer's calls.
 pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>) -> Answer {
     let mut configurations = vec![explorer.initial()];
     while let Some(Event { step, call, .. }) = explorer.window.events.get(explorer.window.next).copied() {
@@ -39,7 +39,7 @@ pub(crate) fn judge<M: Model, const N: usize>(explorer: &mut Explorer<'_, M, N>)
     Answer::Ok(explorer.witness(configurations[0].trail))
 }
 
-/// The configurations in which this open call has taken effect, without its slot.
+/// Returns the configurations in which the returning `call` has taken effect, with its slot released.
 fn place<M: Model, const N: usize>(
     explorer: &mut Explorer<'_, M, N>,
     configurations: Vec<Configuration<N>>,
@@ -63,7 +63,7 @@ fn place<M: Model, const N: usize>(
     undominated(explorer, done)
 }
 
-/// One configuration per identity, and none that another beats with fewer optional calls or more hidden ones.
+/// Removes duplicates, and configurations dominated by one with fewer optional calls used or more hidden calls.
 fn undominated<M: Model, const N: usize>(
     explorer: &Explorer<'_, M, N>,
     all: Vec<Configuration<N>>,

@@ -1,15 +1,15 @@
-//! The search for keys whose answers do not name their writes.
+//! Linearizability search, for keys whose read results do not identify a unique write.
 //!
-//! Deciding such a key is NP-complete, so a search may need exponential time; what is promised instead is a budget in
-//! states, bytes and time, and `unknown` with the proven prefix when it ends. In practice the work follows the number
-//! of operations open at once, not the length of the history.
+//! The problem is NP-complete, so a search may take exponential time. It therefore runs under a budget of states, bytes
+//! and time, and returns `unknown` with the proven prefix when the budget is exhausted. In practice the cost depends on
+//! the number of concurrent operations, not on the length of the history.
 //!
-//! Two engines: [`frontier`] carries every possible state along and proves violations; [`depth`] follows one order and
-//! finds witnesses. Either alone can be hopeless where the other is quick, so a small try of the first is followed by
-//! a race of both. Where a register is certain to hold one value at a quiet moment, the two sides are judged apart,
-//! on several threads ([`parts`]).
+//! There are two engines. Breadth-first search (`frontier`) tracks every possible state and is good at proving
+//! violations. Depth-first search (`depth`) follows one order and is good at finding witnesses. Either can be
+//! intractable where the other is fast, so each gets a short attempt, and then they race. If a register must hold a
+//! known value at a quiescent point, the history is split there and the parts are checked in parallel (`parts`).
 //!
-//! A problem is a list of [`Call`]s and a [`Model`] that numbers its states; the engines know nothing else.
+//! The engines see only a list of [`Call`]s and a [`Model`] that numbers its states.
 
 mod depth;
 mod explorer;
@@ -28,25 +28,26 @@ use crate::report::Blocked;
 use explorer::Explorer;
 use window::Window;
 
-/// What a search found out.
+/// The result of a search.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// A witness order of all required calls and some optional ones.
+    /// Linearizable, with a witness order of all required calls and some optional ones.
     Ok(Vec<OperationId>),
-    /// The operations that had been invoked when no order was left, the last to return at the end.
+    /// Not linearizable. Lists the operations invoked by the time no valid order remained; the last one to return comes
+    /// last.
     Violation(Vec<OperationId>),
-    /// The budget ended.
+    /// The budget was exhausted.
     Unknown(Blocked),
 }
 
-/// An answer and what it cost.
+/// A search result and the number of states explored.
 #[derive(Debug)]
 pub(crate) struct Searched {
     pub(crate) answer: Answer,
     pub(crate) states: u64,
 }
 
-/// The budget and when it began.
+/// A running budget: its limits, deadline and stop signal.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     pub(crate) budget: Budget,
@@ -59,24 +60,24 @@ impl Clock {
         Clock { budget, deadline: budget.time.map(|time| Instant::now() + time), stop: Stop::default() }
     }
 
-    /// Of the whole budget, from now on, and whoever waits may end it.
+    /// Starts the full budget of `options` now, with their stop signal.
     pub(crate) fn of(options: &Options) -> Self {
         Clock::start(options.budget).stopped_by(&options.stop)
     }
 
-    /// The same, and whoever waits may end it.
+    /// Attaches a stop signal that cancels the run.
     pub(crate) fn stopped_by(self, stop: &Stop) -> Self {
         Clock { stop: stop.clone(), ..self }
     }
 
-    /// Which part of the budget has ended, if any.
+    /// Returns the name of the exhausted limit, if any.
     pub(crate) fn ended(&self, states: u64, bytes: usize) -> Option<&'static str> {
         let is_late = || self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         let stopped = || self.stop.is_set().then_some("a signal");
         self.spent(states, bytes).or_else(stopped).or_else(|| is_late().then_some("time"))
     }
 
-    /// The same without a look at the time, which costs as much as a state.
+    /// Like `exhausted_limit`, but checks only states and memory. Reading the time costs as much as exploring a state.
     fn spent(&self, states: u64, bytes: usize) -> Option<&'static str> {
         if states > self.budget.states {
             Some("states")
@@ -92,11 +93,11 @@ impl Clock {
     }
 }
 
-/// What is held for each call while a search lasts: the call in the list and in its part, its events and slots, and
-/// its place in the order.
+/// Memory per call during a search: the call itself (in the full list and in its part), its events and slots, and its
+/// position in the order.
 pub(crate) const CALL_BYTES: usize = 2 * size_of::<Call>() + 2 * size_of::<window::Event>() + 32;
 
-/// Judges one key by search. An error names an operation that the model does not know.
+/// Checks one key by search. The error is an operation that the model does not support.
 pub(crate) fn key(
     history: &History,
     ids: &[OperationId],
@@ -119,7 +120,7 @@ pub(crate) fn key(
     Ok(run(&calls, model, parallel, &clock))
 }
 
-/// Runs the engines wide enough for the number of calls that are open at once.
+/// Runs the engines with a bit set wide enough for the maximum number of concurrent calls.
 fn run(calls: &[Call], model: impl Model + Sync, parallel: bool, clock: &Clock) -> Searched {
     let window = Window::new(calls);
     match window.width() {
@@ -134,13 +135,13 @@ fn run(calls: &[Call], model: impl Model + Sync, parallel: bool, clock: &Clock) 
     }
 }
 
-/// How many states each engine alone is given, breadth first, before the race begins: enough for a key where hardly
-/// anything is open at once, and little against what it costs to wake threads.
+/// Returns the state budget of each engine's initial attempt (breadth-first goes first), before the race. It suffices
+/// for a key with little concurrency and is cheap compared with waking threads.
 fn try_states(calls: usize) -> u64 {
     2_000 + 8 * calls as u64
 }
 
-/// This part of the memory is for the tries.
+/// The initial attempts get 1/`ATTEMPT_MEMORY_DIVISOR` of the memory budget.
 const TRY_SHARE: usize = 4;
 
 fn engines<M: Model + Sync, const N: usize>(
@@ -151,13 +152,13 @@ fn engines<M: Model + Sync, const N: usize>(
     clock: &Clock,
 ) -> Searched {
     let never = AtomicBool::new(false);
-    // What an engine gave back may still count as held by the process, so all parts together make up the budget.
+    // The process may keep memory that an engine has freed, so the shares of all phases add up to the budget.
     let attempt = |judge: fn(&mut Explorer<'_, M, N>) -> Answer, states: u64| {
         let tried = clock.with(try_states(calls.len()).min(states), clock.budget.bytes / TRY_SHARE);
         let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &tried, &never);
         (judge(&mut explorer), explorer.states)
     };
-    // Where one engine held too much, the other may still find an order with little.
+    // If one engine ran out of memory, the other may still find an order with less.
     let ends = |answer: &Answer, spent: u64| {
         let more = matches!(answer, Answer::Unknown(blocked) if !["time", "a signal"].contains(&blocked.budget));
         !more || spent >= clock.budget.states
@@ -182,7 +183,8 @@ fn engines<M: Model + Sync, const N: usize>(
         let mut explorer = Explorer::<_, N>::new(calls, window.clone(), model.clone(), &half, &stop);
         (settle(depth::judge(&mut explorer), &stop, parallel), explorer.states)
     };
-    // Without threads they take turns: depth first, since what was easy for breadth is already done.
+    // Without threads, run them in sequence. Start depth-first, because the cases that are easy for breadth-first are
+    // already solved.
     let ((broad, broad_states), (deep, deep_states)) = if parallel {
         rayon::join(breadth, depth)
     } else {
@@ -193,7 +195,7 @@ fn engines<M: Model + Sync, const N: usize>(
     Searched { answer: better(broad, deep), states }
 }
 
-/// Tells the other engine to stop once this one has an answer.
+/// Stops the other engine if `answer` is conclusive.
 fn settle(answer: Answer, stop: &AtomicBool, parallel: bool) -> Answer {
     if parallel && !matches!(answer, Answer::Unknown(_)) {
         stop.store(true, Ordering::Relaxed);
@@ -206,7 +208,7 @@ fn better(broad: Answer, deep: Answer) -> Answer {
         (Answer::Unknown(broad), Answer::Unknown(deep)) => {
             Answer::Unknown(if broad.proven_until >= deep.proven_until { broad } else { deep })
         }
-        // Breadth first gives the earliest violation.
+        // Prefer breadth-first: it finds the earliest violation.
         (Answer::Unknown(_), deep) => deep,
         (broad, _) => broad,
     }

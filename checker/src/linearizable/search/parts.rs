@@ -1,9 +1,9 @@
-//! Cutting one hot register key into parts that are judged on their own.
+//! Splits the history of one hot register into parts that are checked independently.
 //!
-//! At a quiet moment, when nothing is open, a register holds what the last write left. If one write began after every
-//! other write had ended, it is certain which that was, and what follows can be judged apart from what went before.
-//! Witnesses are simply joined. A write of unknown outcome may take effect after any cut; the cuts after it go where
-//! more than one part could have observed it, since it can be used only once.
+//! At a quiescent point, when no operation is open, a register holds the value of the last write. If one write began
+//! after all others had ended, that value is known, and the rest of the history can be checked separately. The
+//! witnesses of the parts are concatenated. A write with an unknown outcome may take effect after any later split
+//! point, but only once, so the parts that could observe it are merged.
 
 use rayon::prelude::*;
 
@@ -13,7 +13,7 @@ use crate::history::value::FastMap;
 use crate::model::register::{Op, Register};
 use crate::model::{Call, Model};
 
-/// Fewer calls than this are not worth a thread.
+/// Minimum calls per part. A smaller part is not worth a thread.
 pub(crate) const PART_CALLS_MIN: usize = 2_000;
 
 struct Part {
@@ -21,14 +21,14 @@ struct Part {
     calls: Vec<Call>,
 }
 
-/// Judges the parts, or `None` if the key cannot be cut with profit.
+/// Checks the parts in parallel. Returns `None` if the history cannot usefully be split.
 pub(crate) fn judge(calls: &[Call], register: &Register, clock: &Clock, calls_min: usize) -> Option<Searched> {
     if calls.len() < 2 * calls_min {
         return None;
     }
     let parts = cut(calls, register, calls_min)?;
     let threads = rayon::current_num_threads().max(1);
-    // Parts that are judged at the same time share the memory, and all of them the states.
+    // Parts that run concurrently share the memory budget; all parts share the state budget.
     let bytes = clock.budget.bytes / threads;
     let judge_part = |part: &Part| {
         let share = u128::from(clock.budget.states) * part.calls.len() as u128 / calls.len() as u128;
@@ -39,7 +39,8 @@ pub(crate) fn judge(calls: &[Call], register: &Register, clock: &Clock, calls_mi
     let states = found.iter().map(|found| found.states).sum();
     let mut order = Vec::with_capacity(calls.len());
     for (number, found) in found.into_iter().enumerate() {
-        // The first part that is not ok stands for all: what went before it has an order, and says what it began with.
+        // The first part that is not ok decides the result: the earlier parts are linearizable and fix its initial
+        // value.
         match found.answer {
             Answer::Ok(witness) => order.extend(witness),
             Answer::Violation(operations) => {
@@ -59,10 +60,10 @@ fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part
     let mut parts = vec![Part { initial, calls: Vec::new() }];
     let mut starts = vec![Time::MIN];
     let (mut ended, mut writes_ended) = (Time::MIN, Time::MIN);
-    // The value that is certain once nothing is open; `None` while two writes could both have been the last.
+    // The register's value at the next quiescent point, or `None` while either of two writes could be the last.
     let mut certain = Some(initial);
     for call in order {
-        let last = parts.last_mut().expect("there is one");
+        let last = parts.last_mut().expect("there is always at least one part");
         if call.start > ended
             && last.calls.len() >= calls_min
             && let Some(value) = certain
@@ -71,7 +72,7 @@ fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part
             parts.push(Part { initial, calls: Vec::new() });
             starts.push(call.start);
         }
-        parts.last_mut().expect("there is one").calls.push(*call);
+        parts.last_mut().expect("there is always at least one part").calls.push(*call);
         ended = ended.max(call.end);
         if let Op::Write(value) | Op::Swap(_, value) = register.op(call.op) {
             certain = (call.start > writes_ended).then_some(value);
@@ -82,14 +83,14 @@ fn cut(calls: &[Call], register: &Register, calls_min: usize) -> Option<Vec<Part
     (parts.len() > 1).then_some(parts)
 }
 
-/// Gives each optional write to the one part that can observe it, joining parts where several can.
+/// Assigns each optional write to the part that can observe it, merging parts if more than one can.
 fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, starts: &[Time]) -> Option<()> {
     let optional: Vec<&Call> = calls.iter().filter(|call| call.optional).collect();
     if optional.is_empty() {
         return Some(());
     }
-    // For each value the first and last part that observes it. "Not this value" observes every other: no cuts then,
-    // and none where an optional swap could pass a value on.
+    // For each value, the parts that observe it. A failed compare-and-set observes every other value, and an optional
+    // swap can pass a value on, so either prevents splitting.
     let mut observed: FastMap<u32, Vec<usize>> = FastMap::default();
     for (number, part) in parts.iter().enumerate() {
         for call in &part.calls {
@@ -113,8 +114,8 @@ fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, st
         let by = observed.get(&value).map(Vec::as_slice).unwrap_or_default();
         let by = &by[by.partition_point(|part| *part < born)..];
         if let (Some(first), Some(last)) = (by.first(), by.last()) {
-            // What was observed may also have been the last write of that part: only a part with a write of its own
-            // makes the value certain again.
+            // The observed write may also be the last write of that part. The value is known again only after a part
+            // with a write of its own.
             let mut last = *last + 1;
             while last < parts.len() && !parts[last].calls.iter().any(|call| !call.pure) {
                 last += 1;
@@ -123,7 +124,7 @@ fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, st
             homes.push((*first, *call));
         }
     }
-    // A part that a joined one reaches into belongs to it.
+    // Merge each part into the previous group if that group's range covers it.
     let mut joined: Vec<Part> = Vec::new();
     let mut home_of = vec![0; parts.len()];
     let mut until = 0;
@@ -131,7 +132,7 @@ fn share_optional(calls: &[Call], register: &Register, parts: &mut Vec<Part>, st
         if number > until || joined.is_empty() {
             joined.push(part);
         } else {
-            joined.last_mut().expect("not empty").calls.extend(part.calls);
+            joined.last_mut().expect("the first part was already pushed").calls.extend(part.calls);
         }
         until = until.max(join_until[number]).max(number);
         home_of[number] = joined.len() - 1;

@@ -20,10 +20,11 @@ fn rules() -> Rules {
     Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, eventual_too: false }
 }
 
-/// The calls of all operations of a history of one register.
+/// Compiles a single-register history into calls and a model.
 fn register(history: &History) -> (Vec<Call>, AnyModel) {
     let ids: Vec<u32> = (0..history.len() as u32).collect();
-    let (model, calls) = model::compile(history, &ids, &rules(), ModelKind::Register).expect("a register");
+    let (model, calls) =
+        model::compile(history, &ids, &rules(), ModelKind::Register).expect("the history is a valid register history");
     (calls, model)
 }
 
@@ -52,12 +53,14 @@ fn only_an_answer_stops_the_other_engine_and_of_two_unknowns_the_later_one_count
         assert_eq!(stop.into_inner(), stops);
     }
     for (broad, deep) in [(7, 3), (3, 7)] {
-        let Answer::Unknown(blocked) = better(unknown(broad), unknown(deep)) else { panic!("two unknowns are one") };
+        let Answer::Unknown(blocked) = better(unknown(broad), unknown(deep)) else {
+            panic!("two unknown results combine to unknown")
+        };
         assert_eq!(blocked.proven_until, 7);
     }
 }
 
-/// One open call for each of so many clients, and a read that nothing explains.
+/// Builds a history with `calls` concurrent operations, followed by two reads that no order explains.
 fn crowded(calls: usize) -> History {
     let mut history = History::new();
     let key = history.key("k");
@@ -76,11 +79,11 @@ fn crowded(calls: usize) -> History {
     history
 }
 
-/// By search alone, whatever else there is for the object.
+/// Checks the history by search only, bypassing any specialized checker for the model.
 fn searched(history: &History, model: ModelKind, states: u64) -> Answer {
     let (ids, options): (Vec<u32>, _) = ((0..history.len() as u32).collect(), Options::deterministic(states));
     let clock = Clock::start(options.budget);
-    key(history, &ids, &options.rules(), model, false, &clock).expect("calls that the model knows").answer
+    key(history, &ids, &options.rules(), model, false, &clock).expect("the model supports every call").answer
 }
 
 #[test]
@@ -94,7 +97,7 @@ fn calls_open_at_once_are_counted_up_to_1024() {
         }
         let client = history.client("r");
         history.push(Operation::new(client, key, Kind::Read, Value::List(Default::default()), 0, 10));
-        // What is asked is whether the search begins at all.
+        // Only test whether the search starts at all.
         match searched(&history, ModelKind::Set, 10) {
             Answer::Unknown(blocked) => Some(blocked.budget),
             Answer::Ok(_) | Answer::Violation(_) => None,
@@ -106,7 +109,7 @@ fn calls_open_at_once_are_counted_up_to_1024() {
     assert_eq!(judged(1_024), Some("more than 1024 operations open at once"));
 }
 
-/// The history of these operations alone.
+/// Returns the history restricted to `operations`.
 fn only(history: &History, operations: &[u32]) -> History {
     let mut part = History::new();
     part.key("k");
@@ -129,9 +132,12 @@ fn a_write_that_an_optional_one_hid_needs_no_place_of_its_own() {
     push(2, Kind::Read, 1, 6, 7);
     history.push(Operation::new(clients[0], key, Kind::Write, Value::Int(1), 0, 0).unknown());
     let rules = rules();
-    let (model, calls) = model::compile(&history, &[0, 1, 2, 3], &rules, ModelKind::Register).expect("a register");
+    let (model, calls) = model::compile(&history, &[0, 1, 2, 3], &rules, ModelKind::Register)
+        .expect("the history is a valid register history");
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else { panic!("2, then 1, which both reads saw") };
+        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+            panic!("expected a linearization: write 2, write 1, then both reads")
+        };
         assert_eq!(order, [0, 3, 1, 2]);
     }
 }
@@ -147,7 +153,9 @@ fn a_write_may_be_hidden_by_one_that_leaves_what_a_swap_wants_to_find() {
     history.push(Operation::new(clients[3], key, Kind::Read, Value::Int(1), 110, 120));
     let (calls, model) = register(&history);
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else { panic!("put, delete, swap, read") };
+        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+            panic!("expected a linearization: put, delete, swap, read")
+        };
         assert_eq!(order, [2, 1, 0, 3]);
     }
 }
@@ -160,14 +168,15 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
         let mut random = Random(seed);
         let mut shape = draw_shape(&mut random);
         if seed % 3 == 0 {
-            // Many at once, of whom some want to find what others leave.
+            // High concurrency, with swaps that depend on values written by other calls.
             shape = Shape { cas: true, deletes: true, versions: false, clients: 3 + seed % 4, ..shape };
         }
         let history = draw_history(&mut random, shape);
         let ids: Vec<u32> = (0..history.len() as u32).collect();
         let expected = is_linearizable(&history, FailedCas::Mismatch, false);
         violations += u32::from(!expected);
-        let (model, calls) = model::compile(&history, &ids, &rules, ModelKind::Register).expect("a register");
+        let (model, calls) = model::compile(&history, &ids, &rules, ModelKind::Register)
+            .expect("the history is a valid register history");
         let AnyModel::Register(register) = &model else { unreachable!() };
         let clock = Clock::start(Options::deterministic(1_000_000).budget);
         let parts = parts::judge(&calls, register, &clock, 1).map(|found| found.answer);
@@ -183,7 +192,7 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
                 Answer::Violation(operations) => {
                     assert!(!expected, "seed {seed}");
                     let alone = is_linearizable(&only(&history, &operations), FailedCas::Mismatch, false);
-                    assert!(!alone, "seed {seed}, judge {judge}: {operations:?}");
+                    assert!(!alone, "seed {seed}, engine {judge}: {operations:?}");
                 }
                 Answer::Unknown(blocked) => panic!("seed {seed} {blocked:?}"),
             }
@@ -192,7 +201,7 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
     assert!(cut > 500 && violations > 300, "{cut} {violations}");
 }
 
-/// One client that writes and reads what it wrote, so many times, beginning at 1.
+/// Builds a history in which one client writes and reads back `rounds` times, starting at time 1.
 fn alternating(rounds: usize) -> History {
     let mut history = History::new();
     let (key, client) = (history.key("k"), history.client("c"));
@@ -209,7 +218,9 @@ fn a_long_order_survives_the_compaction_of_its_trail() {
     let history = alternating(50_000);
     let (calls, model) = register(&history);
     for deep in [false, true] {
-        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else { panic!("one client, one order") };
+        let Answer::Ok(order) = judge::<1>(&calls, &model, deep) else {
+            panic!("a sequential history is linearizable")
+        };
         assert_eq!(order, (0..100_000).collect::<Vec<u32>>());
     }
 }
@@ -229,7 +240,7 @@ fn more_interchangeable_optional_calls_than_sixteen_bits_count_may_be_used() {
 
 #[test]
 fn both_engines_say_where_the_budget_ended_and_count_as_proven_only_what_returned_before() {
-    // Each round has one write to place; the last of 256 ends together with the one before it.
+    // Each round has one write to linearize. The 256th write ends at the same time as the one before it.
     let mut history = alternating(300);
     let other = history.client("d");
     let (ties, key) = (4 * 254 + 1, history.operation(0).key);
@@ -243,7 +254,7 @@ fn both_engines_say_where_the_budget_ended_and_count_as_proven_only_what_returne
         (true, budget(1_000, 51_100), "memory"),
     ] {
         let found = judge_within::<1>(&calls, &model, deep, budget);
-        let Answer::Unknown(blocked) = found.answer else { panic!("300 to place") };
+        let Answer::Unknown(blocked) = found.answer else { panic!("expected unknown: 300 writes exceed the budget") };
         assert_eq!(
             (blocked.budget, found.states, blocked.window, blocked.proven_until),
             (named, 256, vec![600], 1_016)
@@ -260,13 +271,13 @@ fn the_time_and_the_other_engine_are_looked_at_now_and_then() {
             let (clock, stop) = (Clock::start(Budget { time, ..budget }), AtomicBool::new(stops));
             let mut explorer = Explorer::<_, 1>::new(&calls, Window::new(&calls), model.clone(), &clock, &stop);
             let answer = if deep { depth::judge(&mut explorer) } else { frontier::judge(&mut explorer) };
-            let Answer::Unknown(blocked) = answer else { panic!("300 to place") };
+            let Answer::Unknown(blocked) = answer else { panic!("expected unknown: 300 writes exceed the budget") };
             assert_eq!((blocked.budget, explorer.states), (named, 16));
         }
     }
 }
 
-/// The states that an engine needs for so many operations, and whether they have an order.
+/// Returns the number of states an engine explores for these operations, and whether they are linearizable.
 fn states(model: ModelKind, words: &[(Kind, Value, i64, i64)], deep: bool) -> (u64, bool) {
     let mut history = History::new();
     let key = history.key("k");
@@ -276,7 +287,7 @@ fn states(model: ModelKind, words: &[(Kind, Value, i64, i64)], deep: bool) -> (u
         history.push(if end < start { operation.unknown() } else { operation });
     }
     let ids: Vec<u32> = (0..history.len() as u32).collect();
-    let (model, calls) = model::compile(&history, &ids, &rules(), model).expect("calls of the model");
+    let (model, calls) = model::compile(&history, &ids, &rules(), model).expect("the model supports every call");
     let budget = Budget { states: 4_000, bytes: 1 << 30, time: None };
     let found = judge_within::<1>(&calls, &model, deep, budget);
     (found.states, matches!(found.answer, Answer::Ok(_)))
@@ -292,63 +303,63 @@ fn what_need_not_be_tried_costs_few_states() {
     let adds = (0..40).map(|at| (Kind::Add, int(1 + at % 2), 0, -1));
     for (what, model, expected, states_max, words) in [
         (
-            "writes that nobody sees",
+            "unobserved writes",
             ModelKind::Register,
             true,
             60,
             many(Kind::Write, 30, 10).chain([after(Kind::Read, int(3), 20)]).collect::<Vec<_>>(),
         ),
         (
-            "writes that nobody sees, and an answer that none explains",
+            "unobserved writes and an impossible read",
             ModelKind::Register,
             false,
             60,
             many(Kind::Write, 30, 10).chain([after(Kind::Read, int(9), 20)]).collect(),
         ),
         (
-            "writes of unknown outcome",
+            "writes with unknown outcome",
             ModelKind::Register,
             true,
             60,
             many(Kind::Write, 30, -1).chain([after(Kind::Read, int(3), 20), after(Kind::Read, int(4), 22)]).collect(),
         ),
         (
-            "writes of unknown outcome, and an answer that none explains",
+            "writes with unknown outcome and an impossible read",
             ModelKind::Register,
             false,
             60,
             many(Kind::Write, 30, -1).chain([after(Kind::Read, int(3), 20), after(Kind::Read, int(9), 22)]).collect(),
         ),
         (
-            "texts written over and over as they were",
+            "repeated writes of the same string",
             ModelKind::Kv,
             false,
             60,
             (0..10).map(|_| (Kind::Write, text("a"), 0, 10)).chain([after(Kind::Read, text("b"), 20)]).collect(),
         ),
         (
-            "values written over and over as they were",
+            "repeated writes of the same value",
             ModelKind::Register,
             false,
             60,
             (0..10).map(|_| (Kind::Write, int(1), 0, 10)).chain([after(Kind::Read, int(2), 20)]).collect(),
         ),
         (
-            "texts that a later answer shows in one order",
+            "appends whose order a later read determines",
             ModelKind::Kv,
             true,
             60,
             letters(12).chain([after(Kind::Read, text("abcdefghijkl"), 20)]).collect(),
         ),
         (
-            "texts that no order makes",
+            "appends and a read that no order produces",
             ModelKind::Kv,
             false,
             60,
             letters(12).chain([after(Kind::Read, text("lkjihgfedcb"), 20)]).collect(),
         ),
         (
-            "sums of unknown numbers",
+            "counter increments with unknown outcome",
             ModelKind::Counter,
             true,
             3_100,
@@ -367,12 +378,12 @@ fn an_engine_that_holds_too_much_stops_soon() {
     let (calls, model) = register(&crowded(80));
     let states = |deep, bytes| {
         let found = judge_within::<4>(&calls, &model, deep, Budget { states: 400_000, bytes, time: None });
-        let Answer::Unknown(blocked) = found.answer else { panic!("too much to try") };
+        let Answer::Unknown(blocked) = found.answer else { panic!("expected unknown: the search exceeds its budget") };
         assert_eq!(blocked.budget, "memory");
         found.states
     };
     for deep in [false, true] {
-        // Breadth holds several configurations for each that it has looked at, depth fewer.
+        // Breadth-first holds several configurations per explored state; depth-first holds fewer.
         let (few, many) = if deep { (1_800, 3_000) } else { (600, 1_000) };
         for times in [4, 8, 16] {
             let states = states(deep, (times as usize) << 20);
@@ -396,17 +407,17 @@ fn after_a_try_with_a_quarter_of_the_memory_each_engine_has_half_of_what_is_left
     let (for_try, for_race) = (bytes / 4, bytes / 8 * 3);
     let tried = alone(false, try_states, for_try) + alone(true, try_states, for_try);
     let few = [500, try_states].map(|states| (states, alone(false, states, for_try)));
-    // The memory ends first, or the states.
+    // Two cases: memory runs out first, or states do.
     let memory_halves = alone(false, states, for_race) + alone(true, states, for_race);
     let half = (60_000 - tried) / 2;
     let state_halves = alone(false, half, for_race) + alone(true, half, for_race);
     for parallel in [false, true] {
         assert_eq!(together(states, bytes, parallel), tried + memory_halves);
         assert_eq!(together(60_000, bytes, parallel), tried + state_halves);
-        // What the try of breadth leaves of a budget is all that the try of depth has.
+        // The depth-first attempt gets only the states that the breadth-first attempt leaves.
         let (budget, broad) = (try_states + 500, alone(false, try_states, for_try));
         assert_eq!(together(budget, bytes, parallel), broad + alone(true, budget - broad, for_try));
-        // A budget that is no larger than the try is used once.
+        // A budget no larger than the initial attempt is spent only once.
         assert_eq!(few.map(|(states, _)| (states, together(states, bytes, parallel))), few);
     }
 }
@@ -428,7 +439,8 @@ fn what_begins_after_the_first_illegal_return_is_no_part_of_the_counterexample()
         history.push(Operation::new(client, key, kind, value, start, end));
     }
     let ids: Vec<u32> = (0..history.len() as u32).collect();
-    let (model, calls) = model::compile(&history, &ids, &rules(), ModelKind::Set).expect("a set");
+    let (model, calls) =
+        model::compile(&history, &ids, &rules(), ModelKind::Set).expect("the history is a valid set history");
     for deep in [false, true] {
         let Answer::Violation(operations) = judge::<1>(&calls, &model, deep) else { panic!("2 was never added") };
         assert_eq!(operations, [0, 2, 1]);
@@ -456,7 +468,7 @@ fn both_engines_agree_with_brute_force_about_every_model() {
             let (history, words) = objects::draw(&mut Random(seed), kind);
             let expected = objects::is_linearizable(kind, &words, 0, &objects::Object::default());
             let ids: Vec<u32> = (0..history.len() as u32).collect();
-            let (model, calls) = model::compile(&history, &ids, &rules, kind).expect("calls of that model");
+            let (model, calls) = model::compile(&history, &ids, &rules, kind).expect("the model supports every call");
             for deep in [false, true] {
                 match judge::<1>(&calls, &model, deep) {
                     Answer::Ok(order) => {

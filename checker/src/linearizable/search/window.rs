@@ -1,24 +1,24 @@
-//! The calls that are open at one moment, for any moment of a history.
+//! A cursor over a key's events that tracks the open calls at any point of the history.
 //!
-//! The events of a key are numbered. A window can stand before any event and move both ways; the slot of a call is the
-//! same whenever it is open, so that a mask over slots means the same to every engine.
+//! The window can be positioned before any event and moved in both directions. A call keeps the same slot while it is
+//! open, so a bit mask over slots means the same to every engine.
 
 use crate::history::Time;
 use crate::history::value::FastMap;
 use crate::model::Call;
 
-/// What happens to a call.
+/// The kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
-    /// An optional call may take effect from now on.
+    /// An optional call is invoked and may take effect from now on.
     Offer,
-    /// A required call begins.
+    /// A required call is invoked.
     Invoke,
-    /// A required call ends: it must have taken effect.
+    /// A required call returns and must have taken effect.
     Return,
 }
 
-/// One event: when, what, and of which call.
+/// An event of a call, with its time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event {
     pub(crate) at: Time,
@@ -26,21 +26,21 @@ pub(crate) struct Event {
     pub(crate) call: u32,
 }
 
-/// Optional calls that are interchangeable.
+/// A class of interchangeable optional calls.
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
     pub(crate) op: u32,
-    /// In order of invocation; an order that uses `n` of them uses the first `n`.
+    /// The calls in invocation order. A linearization that uses `n` of them uses the first `n`.
     pub(crate) calls: Vec<u32>,
-    /// How many have been invoked before the window.
+    /// The number invoked before the window's position.
     pub(crate) offered: usize,
 }
 
-/// The events of one key and what is open before the next of them.
+/// The events of one key, and the calls that are open before the next event.
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     pub(crate) events: Vec<Event>,
-    /// The number of the next event.
+    /// Index of the next event.
     pub(crate) next: usize,
     pub(crate) open: Vec<Option<u32>>,
     pub(crate) classes: Vec<Class>,
@@ -59,7 +59,7 @@ impl Window {
                 events.push(Event { at: call.end, step: Step::Return, call: number });
             }
         }
-        // Intervals are closed: of events at one time, beginnings come first.
+        // Intervals are closed, so at equal times invocations sort before returns.
         events.sort_unstable_by_key(|event| (event.at, event.step, event.call));
         let mut window = Window {
             next: 0,
@@ -102,7 +102,7 @@ impl Window {
         self.open = vec![None; width as usize];
     }
 
-    /// The most calls that are open at once.
+    /// Returns the maximum number of concurrently open calls.
     pub(crate) fn width(&self) -> usize {
         self.open.len()
     }
@@ -111,14 +111,14 @@ impl Window {
         self.slots[call as usize] as usize
     }
 
-    /// The last time before that of the next event at which a call returned.
+    /// Returns the latest return time that is strictly before the next event's time.
     pub(crate) fn returned_before(&self) -> Time {
         let now = self.events[self.next].at;
         let mut earlier = self.events[..self.next].iter().rev();
         earlier.find(|event| event.step == Step::Return && event.at < now).map_or(Time::MIN, |event| event.at)
     }
 
-    /// Passes the next event.
+    /// Advances past the next event.
     pub(crate) fn pass(&mut self) {
         let Event { step, call, .. } = self.events[self.next];
         match step {
@@ -129,7 +129,7 @@ impl Window {
         self.next += 1;
     }
 
-    /// Stands before this event.
+    /// Moves to just before `event`.
     pub(crate) fn seek(&mut self, event: usize) {
         while self.next < event {
             self.pass();

@@ -1,15 +1,15 @@
-//! The configuration log beside TiKV's Raft (the package `raft`).
+//! Differential test of the configuration log against TiKV's Raft (the `raft` crate).
 //!
-//! First the decision itself: who gets a vote, by what a voter has written down and what a candidate says, each situation put
-//! to both. Then whole clusters under the same schedules: the same cuts, crashes, losses and proposals at the same times. What
-//! either protocol decides under trouble is a matter of luck; what follows once all is quiet is not.
+//! It first compares vote decisions for every small combination of voter state and vote request. It then runs whole
+//! clusters under the same schedules of network partitions, crashes, message loss and proposals. Results during faults
+//! depend on timing and may differ; results after the faults end must match.
 //!
-//! | file | what it does |
+//! | file | contents |
 //! |---|---|
-//! | votes | the decision, situation by situation |
-//! | schedule | what happens to a cluster, drawn from a seed |
-//! | run | one cluster under one schedule, of either kind |
-//! | ours, theirs | one voter of each kind, with its disk |
+//! | votes | exhaustive comparison of vote decisions |
+//! | schedule | fault schedules generated from a seed |
+//! | run | runs one cluster of either implementation under one schedule |
+//! | ours, theirs | one voter of each implementation, with its disk |
 
 mod ours;
 mod run;
@@ -24,41 +24,41 @@ use theirs::Theirs;
 
 const SCHEDULES: u64 = 1_000;
 
-/// One voter with its disk. Storage asked for in one tick ends in the next; a crash takes what has not ended.
+/// One voter with its disk. A write issued in one tick completes in the next, and is lost if the voter crashes first.
 trait Peer: Sized {
     type Word: Clone;
 
-    /// All voters of a new cluster.
+    /// Creates all voters of a new cluster.
     fn found(voters: u32) -> Vec<Self>;
-    /// 10 ms have passed.
+    /// Advances time by 10 ms.
     fn tick(&mut self);
     fn hear(&mut self, from: u32, word: Self::Word);
     fn propose(&mut self, value: u64);
     fn crash(&mut self);
     fn start(&mut self);
-    /// What it has to say since it was asked last, and to whom.
+    /// Returns the messages sent since the last call, with their destinations.
     fn said(&mut self) -> Vec<(u32, Self::Word)>;
-    /// What it has learned to be decided since it was asked last.
+    /// Returns the entries that it has learned are committed since the last call.
     fn decided(&mut self) -> Vec<Decided>;
-    /// The latest term that it knows, and who leads in it.
+    /// Returns the latest known term and its leader.
     fn leader(&self) -> (u64, Option<u32>);
 }
 
-/// An entry that was decided.
+/// A committed log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Decided {
     index: u64,
     term: u64,
-    /// Absent where the leader wrote it for its own purposes.
+    /// `None` for an internal entry written by the leader.
     value: Option<u64>,
 }
 
-/// Compares both, and fails where they contradict each other.
+/// Compares the two implementations, and returns an error if they disagree.
 pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) -> Result<(), String> {
     let schedules =
-        arguments.next().map_or(Ok(SCHEDULES), |text| text.parse().map_err(|_| format!("{text}: no number")));
+        arguments.next().map_or(Ok(SCHEDULES), |text| text.parse().map_err(|_| format!("{text} is not a number")));
     votes::compare()?;
-    // Without a crash and with some.
+    // Indexed by whether the schedule has crashes, then by implementation.
     let mut sums: [[Sums; 2]; 2] = Default::default();
     let mut wrong = 0;
     for seed in 0..schedules? {
@@ -78,10 +78,10 @@ pub(crate) fn compare(mut arguments: impl Iterator<Item = String>) -> Result<(),
     for (sums, crashes) in sums.into_iter().zip(["no crashes", "crashes"]) {
         sums.into_iter().zip(["ours", "theirs"]).for_each(|(sums, name)| sums.print(&format!("{crashes}, {name}")));
     }
-    if wrong == 0 { Ok(()) } else { Err(format!("{wrong} schedules end differently")) }
+    if wrong == 0 { Ok(()) } else { Err(format!("the implementations disagree on {wrong} schedules")) }
 }
 
-/// What many schedules came to.
+/// Statistics over many schedules.
 #[derive(Default)]
 struct Sums {
     leader_after: Vec<u64>,
@@ -100,8 +100,8 @@ impl Sums {
         self.leader_after.sort_unstable();
         let at = |part: usize| self.leader_after.get(self.leader_after.len() * part / 100).unwrap_or(&0) * 10;
         println!(
-            "{name:<18} {} schedules alike; in quiet all know one leader after {} ms (median), {} ms (99 of 100), \
-             {} ms (at most); {} terms, {} values decided under trouble",
+            "{name:<18} {} schedules agree; leader known to all after faults end in {} ms (median), {} ms (p99), {} \
+             ms (max); {} terms, {} values committed during faults",
             self.leader_after.len(),
             at(50),
             at(99),

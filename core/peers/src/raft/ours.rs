@@ -1,49 +1,51 @@
-//! A voter of ours.
+//! A voter running Quorate's Raft.
 //!
-//! What is proposed are lives of a member that never comes: changes that can be told apart and touch no voter.
+//! Each proposal admits a new incarnation of a member that never joins. Such changes are distinguishable and do not
+//! affect the voter set.
 
 use super::{Decided, Peer};
 use quorate_core::cluster::{Change, ClusterRow, Entry};
-use quorate_core::types::config::{Config, Founding, Member};
+use quorate_core::io::message::Message;
 use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::config::{Config, Founding, Member};
 use quorate_core::types::id::{ClusterId, Epoch, Incarnation, LogPosition, NodeId, StoreToken, Term};
 use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::io::message::Message;
-use quorate_core::storage::store::{self, MapTree};
 use quorate_core::types::time::{Duration, Instant, Now, WallTime};
 use quorate_core::{Effect, Effects, Input, Node, Standing};
 use std::collections::{BTreeMap, VecDeque};
 
 const TICK: Duration = Duration::from_millis(10);
-/// The member that never comes.
+/// The member that never joins.
 const GUEST: NodeId = NodeId(100);
 
 #[derive(Clone)]
 pub(super) struct Ours {
     pub(super) id: NodeId,
-    /// Absent while it is down.
+    /// `None` while the voter is down.
     pub(super) node: Option<Node>,
     pub(super) disk: MapTree,
     stores: VecDeque<(StoreToken, StoreOp)>,
     now: Instant,
     said: Vec<(u32, Message)>,
     decided: Vec<Decided>,
-    /// Entries that it has written, by their names: what is decided is told by its name alone.
+    /// The values of the entries it has written, by index and term. A commit record contains only the entry's ID.
     written: BTreeMap<(Epoch, Term), Option<u64>>,
     starts: u64,
 }
 
 fn config() -> Config {
-    // Who is alive, and who holds which keys, is not compared.
+    // Disable failure detection and anti-entropy, which are not being compared.
     Config { probe_interval: Duration::ZERO, repair_interval: Duration::ZERO, ..Config::default() }
 }
 
 impl Ours {
-    /// A cluster that has not begun to elect anybody.
+    /// Creates a bootstrapped cluster that has not started an election yet.
     fn founded(voters: u32) -> Vec<Self> {
         let members = (1..=voters).map(|id| Member::new(NodeId(id), "z", "r")).collect();
         let keyspace = Keyspace::new(bytes::Bytes::new(), Mode::Lww, [1, 1, 1]);
-        let founding = Founding::checked(ClusterId(1), members, 16, 1, vec![keyspace]).expect("a small cluster");
+        let founding = Founding::checked(ClusterId(1), members, 16, 1, vec![keyspace])
+            .expect("the bootstrap configuration is valid");
         let found = |id: u32| Self {
             id: NodeId(id),
             node: Some(Node::found(NodeId(id), founding.clone(), config(), u64::from(id))),
@@ -62,7 +64,7 @@ impl Ours {
         all
     }
 
-    /// Everything is written, and everything said arrives, without time passing.
+    /// Completes all writes and delivers all messages without advancing time.
     pub(super) fn settle(all: &mut [Self]) {
         while all.iter().any(|peer| !peer.stores.is_empty() || !peer.said.is_empty()) {
             all.iter_mut().for_each(Self::write);
@@ -83,7 +85,7 @@ impl Ours {
         self.now = self.now + time;
     }
 
-    /// Everything that was asked of storage ends.
+    /// Completes all pending storage operations.
     pub(super) fn write(&mut self) {
         for (token, op) in std::mem::take(&mut self.stores) {
             let outcome = self.disk.carry_out(op);
@@ -101,7 +103,7 @@ impl Ours {
             node.handle(Now { monotonic: self.now, wall }, input, &mut effects);
             for effect in effects.drain() {
                 match effect {
-                    // Nobody is there who could hear it.
+                    // That member does not exist, so drop the message.
                     Effect::Send { to, .. } if to == GUEST => {}
                     Effect::Send { to, message } => self.said.push((to.0, message)),
                     Effect::Store { token, op: op @ (StoreOp::Read { .. } | StoreOp::Scan { .. }) } => {
@@ -119,7 +121,7 @@ impl Ours {
         }
     }
 
-    /// What is written tells what was decided, and what that is.
+    /// Infers the committed entries and their values from the node's writes.
     fn look_at(&mut self, op: &StoreOp) {
         let StoreOp::Apply { steps } = op else { return };
         for step in steps.iter() {
@@ -133,7 +135,7 @@ impl Ours {
                     self.written.insert((*epoch, *term), value);
                 }
                 Fact::Cluster(ClusterRow::Read(id)) => {
-                    // Whoever was told the state of the cluster knows less of how it came about.
+                    // A node that installed a snapshot has not written the individual entries.
                     if let Some(&value) = self.written.get(&(id.epoch, id.term)) {
                         self.decided.push(Decided { index: id.epoch.0, term: id.term.0, value });
                     }
@@ -178,7 +180,7 @@ impl Peer for Ours {
     }
 
     fn start(&mut self) {
-        let durable = store::facts(&self.disk).expect("a sound disk");
+        let durable = store::facts(&self.disk).expect("the disk is intact");
         self.starts += 1;
         let seed = u64::from(self.id.0) + 100 * self.starts;
         self.node = Some(Node::recover(config(), seed, &durable, LogPosition(self.disk.applied().0)));

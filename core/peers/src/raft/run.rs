@@ -1,37 +1,38 @@
-//! One cluster under one schedule.
+//! Runs one cluster under one schedule.
 
 use super::schedule::{Schedule, TROUBLED, draw};
 use super::{Decided, Peer};
 use std::collections::BTreeMap;
 
-/// Ticks without trouble, until all has to be decided.
+/// Fault-free ticks within which all final values must be committed.
 const QUIET: u64 = 2_000;
-/// Values that are proposed once all is quiet.
+/// The values proposed after the faults end.
 const LAST: std::ops::Range<u64> = 1_000_000..1_000_005;
-/// Whoever wants a value proposes it again after so many ticks.
+/// Ticks after which the client retries a proposal.
 const AGAIN: u64 = 20;
-/// And the next one so much later: ours takes no word from somebody who has not read what it is about.
+/// Ticks to wait before proposing the next value. Quorate rejects a proposal from a node that has not applied the
+/// preceding entries.
 const PAUSE: u64 = 5;
 
-/// What a cluster came to once all was quiet.
+/// The state of a cluster after the faults have ended.
 #[derive(Debug)]
 pub(super) struct Quiet {
-    /// The values that were decided in quiet, in their order.
+    /// The values committed after the faults ended, in order.
     pub(super) values: Vec<u64>,
-    /// After so many ticks all knew the same leader.
+    /// Ticks from the end of the faults until all voters agreed on a leader.
     pub(super) leader_after: u64,
     /// The latest term.
     pub(super) terms: u64,
-    /// Values decided under trouble.
+    /// The number of values committed during the faults.
     pub(super) decided: u64,
 }
 
-/// What was seen of a cluster by somebody who sees all of it.
+/// A global observer of the cluster, which checks Raft's safety properties.
 #[derive(Default)]
 struct Seen {
     log: BTreeMap<u64, Decided>,
     leaders: BTreeMap<u64, u32>,
-    /// How far each voter has read.
+    /// The highest index applied by each voter.
     read: BTreeMap<u32, u64>,
 }
 
@@ -40,7 +41,7 @@ impl Seen {
         for decided in peer.decided() {
             let known = *self.log.entry(decided.index).or_insert(decided);
             if known != decided {
-                return Err(format!("n{id} has read {decided:?}, another {known:?}"));
+                return Err(format!("n{id} applied {decided:?}, but another voter applied {known:?}"));
             }
             let read = self.read.entry(id).or_default();
             *read = decided.index.max(*read);
@@ -48,7 +49,7 @@ impl Seen {
         if let (term, Some(leader)) = peer.leader() {
             let known = *self.leaders.entry(term).or_insert(leader);
             if known != leader {
-                return Err(format!("n{leader} and n{known} lead in term {term}"));
+                return Err(format!("n{leader} and n{known} are both leaders in term {term}"));
             }
         }
         Ok(())
@@ -62,7 +63,7 @@ impl Seen {
 pub(super) fn run<P: Peer>(schedule: &Schedule) -> Result<Quiet, String> {
     let mut peers = P::found(schedule.voters);
     let mut up = vec![true; peers.len()];
-    // What arrives at each tick.
+    // Messages in flight, by arrival tick.
     let mut flying: BTreeMap<u64, Vec<(u32, u32, P::Word)>> = BTreeMap::new();
     let (mut seen, mut value, mut proposed, mut leader_after) = (Seen::default(), 1, 0, None);
     for tick in 0..TROUBLED + QUIET {
@@ -98,7 +99,7 @@ pub(super) fn run<P: Peer>(schedule: &Schedule) -> Result<Quiet, String> {
         if tick >= TROUBLED && leader_after.is_none() && is_led {
             leader_after = Some(tick - TROUBLED);
         }
-        // One client after the other wants something, and asks whomever it meets until it sees it decided.
+        // Propose values one at a time, retrying on random voters until each is committed.
         if seen.has(value) {
             (value, proposed) = (value + 1, tick + PAUSE);
         }
@@ -119,19 +120,19 @@ pub(super) fn run<P: Peer>(schedule: &Schedule) -> Result<Quiet, String> {
 }
 
 fn conclude<P: Peer>(seen: &Seen, peers: &[P], leader_after: Option<u64>) -> Result<Quiet, String> {
-    let leader_after = leader_after.ok_or("nobody leads in the end")?;
+    let leader_after = leader_after.ok_or("no leader was elected after the faults ended")?;
     let last = seen.log.keys().next_back().copied();
     if (1..=peers.len() as u32).any(|id| seen.read.get(&id).copied() != last) {
-        return Err(format!("not everybody has read all: {:?} of {last:?}", seen.read));
+        return Err(format!("not all voters applied the whole log: applied {:?}, last index {last:?}", seen.read));
     }
     let mut values: Vec<u64> = seen.log.values().filter_map(|decided| decided.value).collect();
-    // Who asks twice may be served twice.
+    // A retried proposal may be committed twice.
     let mut known = std::collections::BTreeSet::new();
     values.retain(|value| known.insert(*value));
     let decided = values.iter().filter(|value| **value < LAST.start).count() as u64;
     values.retain(|value| LAST.contains(value));
     if !values.iter().copied().eq(LAST) {
-        return Err(format!("decided in quiet: {values:?}"));
+        return Err(format!("unexpected values committed after the faults ended: {values:?}"));
     }
     let terms = peers.iter().map(|peer| peer.leader().0).max().unwrap_or(0);
     Ok(Quiet { values, leader_after, terms, decided })

@@ -1,20 +1,20 @@
-//! What happens to a cluster, drawn from a seed.
+//! Fault schedules generated from a seed.
 
-/// Ticks of 10 ms under trouble.
+/// Length of the fault phase, in ticks of 10 ms.
 pub(super) const TROUBLED: u64 = 800;
 
 #[derive(Debug)]
 pub(super) struct Schedule {
     pub(super) seed: u64,
     pub(super) voters: u32,
-    /// So many messages of a thousand are lost.
+    /// Messages lost per thousand.
     losses: u64,
-    /// A message takes one tick, and up to so many more.
+    /// Maximum extra delay of a message in ticks, beyond the minimum of one.
     delay_max: u64,
     pub(super) troubles: Vec<Trouble>,
 }
 
-/// Something that begins and ends.
+/// A fault that is active for a range of ticks.
 #[derive(Debug)]
 pub(super) struct Trouble {
     pub(super) from: u64,
@@ -24,7 +24,8 @@ pub(super) struct Trouble {
 
 #[derive(Debug)]
 pub(super) enum Kind {
-    /// These (by bit) hear nothing from the others; and the others nothing from these, unless it is one-sided.
+    /// A network partition. The voters in the `isolated` bitmask receive nothing from the others. Unless it is
+    /// one-sided, the others receive nothing from them either.
     Cut {
         apart: u64,
         is_one_sided: bool,
@@ -34,7 +35,7 @@ pub(super) enum Kind {
     },
 }
 
-/// Numbers that look like chance, the same for the same words.
+/// Hashes the inputs to a deterministic pseudo-random number.
 pub(super) fn draw(words: &[u64]) -> u64 {
     let mix = |sum: u64, word: &u64| {
         let mut z = (sum ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -82,7 +83,8 @@ impl Schedule {
         !self.at(tick).any(|kind| matches!(kind, Kind::Crash { voter: down } if *down == voter))
     }
 
-    /// When a message arrives that is sent now, if it does; `number` tells those of one tick and link apart.
+    /// Returns the arrival tick of a message sent at `tick`, or `None` if it is lost. `number` distinguishes messages
+    /// in the same tick on the same link.
     pub(super) fn arrival(&self, tick: u64, from: u32, to: u32, number: u64) -> Option<u64> {
         if tick >= TROUBLED {
             return Some(tick + 1);

@@ -1,4 +1,4 @@
-//! A voter of TiKV's Raft.
+//! A voter running TiKV's Raft.
 
 use super::schedule::draw;
 use super::{Decided, Peer};
@@ -6,21 +6,22 @@ use raft::eraftpb::{ConfState, Message};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 
-/// 300 ms, as ours.
+/// 300 ms, the same as Quorate's election timeout.
 const ELECTION_TICKS: u64 = 30;
 
 pub(super) struct Theirs {
     id: u64,
-    /// Absent while it is down.
+    /// `None` while the voter is down.
     node: Option<RawNode<MemStorage>>,
     disk: MemStorage,
     said: Vec<Message>,
     decided: Vec<Decided>,
-    /// Elections that it has lost its patience for.
+    /// The number of elections it has started.
     stood: u64,
 }
 
-/// Theirs draws its patience from the machine's entropy. So it is given one that never ends, and loses it when told to.
+/// Starts a node whose election timeout never fires, because the `raft` crate randomizes it from system entropy. `tick`
+/// starts elections deterministically instead.
 pub(super) fn start(id: u64, disk: MemStorage) -> RawNode<MemStorage> {
     let config = Config {
         id,
@@ -34,7 +35,7 @@ pub(super) fn start(id: u64, disk: MemStorage) -> RawNode<MemStorage> {
         ..Config::default()
     };
     let silent = slog::Logger::root(slog::Discard, slog::o!());
-    RawNode::new(&config, disk, &silent).expect("a sound configuration")
+    RawNode::new(&config, disk, &silent).expect("the configuration is valid")
 }
 
 pub(super) fn disk(voters: u32) -> MemStorage {
@@ -42,15 +43,15 @@ pub(super) fn disk(voters: u32) -> MemStorage {
 }
 
 impl Theirs {
-    /// What the last tick has brought about is written down, and then said.
+    /// Persists the changes from the last tick, then sends the messages that depend on them.
     fn write(&mut self) {
         let Some(node) = self.node.as_mut().filter(|node| node.has_ready()) else { return };
         let mut ready = node.ready();
         self.said.extend(ready.take_messages());
         if !ready.snapshot().is_empty() {
-            self.disk.wl().apply_snapshot(ready.snapshot().clone()).expect("a sound snapshot");
+            self.disk.wl().apply_snapshot(ready.snapshot().clone()).expect("the snapshot is valid");
         }
-        self.disk.wl().append(ready.entries()).expect("entries that fit");
+        self.disk.wl().append(ready.entries()).expect("the entries continue the log");
         if let Some(state) = ready.hs() {
             self.disk.wl().set_hardstate(state.clone());
         }
@@ -90,20 +91,20 @@ impl Peer for Theirs {
         if node.raft.state != StateRole::Leader && node.raft.election_elapsed as u64 >= patience {
             node.raft.election_elapsed = 0;
             self.stood += 1;
-            node.campaign().expect("a voter may stand");
+            node.campaign().expect("a voter can campaign");
         }
     }
 
     fn hear(&mut self, _: u32, word: Message) {
         if let Some(node) = &mut self.node {
-            // An answer to somebody who does not ask any more is an error there; it concerns nobody.
+            // The `raft` crate reports a stale response as an error. It is safe to ignore.
             let _ = node.step(word);
         }
     }
 
     fn propose(&mut self, value: u64) {
         if let Some(node) = &mut self.node {
-            // Where nobody leads it is dropped, and whoever wants it asks again.
+            // Without a leader the proposal is dropped, and the client retries.
             let _ = node.propose(Vec::new(), value.to_le_bytes().to_vec());
         }
     }

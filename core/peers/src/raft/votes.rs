@@ -1,16 +1,16 @@
-//! Who gets a vote: every small situation, put to both.
+//! Exhaustive comparison of vote decisions in small states.
 //!
-//! A voter that hears no leader has a term, a vote in it, and a log; a candidate asks in a term, with a log of its own, in
-//! earnest or as a trial. Both have to answer alike, and to remember alike.
+//! A voter with no current leader has a term, a vote in that term, and a log. A candidate requests a vote or a pre-vote
+//! with its own term and log. Both implementations must give the same answer and persist the same state.
 
 use super::ours::Ours;
 use super::{Peer, theirs};
 use quorate_core::Standing;
 use quorate_core::cluster::{Change, Entry};
-use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
-use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
 use quorate_core::io::message::{Body, ConfigLogMessage, Message};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
 use quorate_core::storage::store;
+use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::Hlc;
 use raft::eraftpb::{self, HardState, MessageType};
@@ -18,7 +18,7 @@ use raft::eraftpb::{self, HardState, MessageType};
 const TERMS: u64 = 3;
 const ENTRIES: u64 = 3;
 
-/// What a voter has written down. The log is told by its last entry: nobody looks at more.
+/// A voter's persistent state. The log is represented by its last entry, which is all that a vote depends on.
 #[derive(Clone, Copy, Debug)]
 struct Voter {
     term: u64,
@@ -26,7 +26,7 @@ struct Voter {
     last: Last,
 }
 
-/// The term and the number of the last entry; `(0, 0)` for an empty log.
+/// The term and index of the last entry, or `(0, 0)` for an empty log.
 type Last = (u64, u64);
 
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +39,12 @@ struct Question {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Answer {
     is_given: bool,
-    /// What it has written down afterwards.
+    /// The persisted term afterwards.
     term: u64,
     given_to: Option<u32>,
 }
 
-/// Who asks.
+/// The candidate's node ID.
 const CANDIDATE: u32 = 2;
 
 fn logs(terms: u64) -> impl Iterator<Item = Last> {
@@ -60,12 +60,12 @@ fn voters() -> impl Iterator<Item = Voter> {
 
 fn questions() -> impl Iterator<Item = Question> {
     (1..=TERMS + 1).flat_map(|term| {
-        // Whoever stands in a term has nothing of that term yet.
+        // A candidate has no entries of the term it is campaigning in.
         logs(term - 1).flat_map(move |last| [false, true].map(|is_trial| Question { term, last, is_trial }))
     })
 }
 
-/// Fails where the two answer differently.
+/// Returns an error if the implementations answer any request differently.
 pub(super) fn compare() -> Result<(), String> {
     let founded = Ours::found(3);
     let (mut situations, mut given, mut different) = (0, 0, 0);
@@ -81,11 +81,11 @@ pub(super) fn compare() -> Result<(), String> {
             }
         }
     }
-    println!("votes  {situations} situations, {given} votes given by both, {different} answered differently");
-    if different == 0 { Ok(()) } else { Err(format!("{different} situations are answered differently")) }
+    println!("votes  {situations} cases, {given} votes granted by both, {different} answered differently");
+    if different == 0 { Ok(()) } else { Err(format!("the implementations disagree on {different} vote requests")) }
 }
 
-/// A cluster whose first voter has started with this on its disk.
+/// Returns a cluster whose first voter has restarted with the given persistent state.
 fn ours(founded: &[Ours], Voter { term, given_to, last }: Voter) -> Vec<Ours> {
     let mut all = founded.to_vec();
     let mut write = |fact| {
@@ -100,19 +100,20 @@ fn ours(founded: &[Ours], Voter { term, given_to, last }: Voter) -> Vec<Ours> {
     all[0].start();
     Ours::settle(&mut all);
     assert_eq!(all[0].standing(), Some(Standing::Member));
-    // It has heard a leader before its start, perhaps.
+    // Wait out the period after a restart in which the voter assumes that a leader may still be active.
     all[0].let_pass(Duration::from_secs(1));
     all
 }
 
-/// The founding of a cluster counts as its first entry.
+/// Converts a log index to an epoch. The bootstrap configuration counts as the first entry.
 fn epoch(entries: u64) -> Epoch {
     Epoch(entries + 1)
 }
 
 fn ask_ours(all: &[Ours], Question { term, last, is_trial }: Question) -> Answer {
     let mut voter = all[0].clone();
-    let candidate = all[CANDIDATE as usize - 1].node.as_ref().and_then(|node| node.sender()).expect("it runs");
+    let candidate =
+        all[CANDIDATE as usize - 1].node.as_ref().and_then(|node| node.sender()).expect("the candidate is running");
     let last = EntryId { term: Term(last.0), epoch: epoch(last.1) };
     let question = ConfigLogMessage::RequestVote { term: Term(term), last, is_trial, is_called: false };
     let message = Message { sender: candidate, clock: Hlc::ZERO, epoch: Epoch(1), body: Body::ConfigLog(question) };
@@ -122,14 +123,14 @@ fn ask_ours(all: &[Ours], Question { term, last, is_trial }: Question) -> Answer
         let is_vote = matches!(message.body, Body::ConfigLog(ConfigLogMessage::Vote { is_given: true, .. }));
         *to == CANDIDATE && is_vote
     });
-    let Vote { term, given_to } = store::facts(&voter.disk).expect("a sound disk").vote;
+    let Vote { term, given_to } = store::facts(&voter.disk).expect("the disk is intact").vote;
     Answer { is_given, term: term.0, given_to: given_to.map(|node| node.0) }
 }
 
 fn ask_theirs(Voter { term, given_to, last }: Voter, question: Question) -> Answer {
     let disk = theirs::disk(3);
     let entry = |index| eraftpb::Entry { term: last.0, index, ..Default::default() };
-    disk.wl().append(&(1..=last.1).map(entry).collect::<Vec<_>>()).expect("entries that fit");
+    disk.wl().append(&(1..=last.1).map(entry).collect::<Vec<_>>()).expect("the entries continue the log");
     disk.wl().set_hardstate(HardState { term, vote: given_to.unwrap_or(0).into(), ..Default::default() });
     let mut voter = theirs::start(1, disk);
     let mut message = eraftpb::Message { from: CANDIDATE.into(), to: 1, term: question.term, ..Default::default() };
@@ -138,7 +139,7 @@ fn ask_theirs(Voter { term, given_to, last }: Voter, question: Question) -> Answ
         false => MessageType::MsgRequestVote,
     });
     (message.log_term, message.index) = question.last;
-    voter.step(message).expect("a question is no error");
+    voter.step(message).expect("a vote request is accepted for processing");
     let mut ready = voter.ready();
     let said = ready.take_messages().into_iter().chain(ready.take_persisted_messages());
     let is_vote = |kind| matches!(kind, MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse);

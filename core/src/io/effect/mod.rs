@@ -1,8 +1,12 @@
-//! Everything a node can ask of the outside world.
+//! Effects: every action that a node can request from its host.
 //!
-//! Four promises stand above these enums. Sends may be lost. Every `Store` ends in exactly one `Stored`, unless the node
-//! crashes, and stores take effect in the order in which they were asked for. No send or reply depends on another effect
-//! being done first. Whatever must be durable before a reply has been awaited before the reply exists.
+//! The contract with the host:
+//!
+//! - A send may be lost.
+//! - Every `Store` results in exactly one `Stored`, unless the node crashes. Storage operations take effect in the
+//!   order in which they were issued.
+//! - No send or reply depends on another effect being executed first.
+//! - Anything that must be durable before a reply is already durable when the reply is emitted.
 
 mod notice;
 
@@ -21,178 +25,183 @@ use alloc::vec::{Drain, Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One thing a node wants done.
+/// An action for the host to execute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
-    /// At most once, in no order, perhaps never.
+    /// Sends a message: at most once, in any order, possibly never.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The answer of a call: exactly one per call, unless the client went or the node crashed.
+    /// Replies to a client call. Each call gets exactly one reply, unless the client has gone or the node crashes.
     Reply {
-        /// Which call.
+        /// The call.
         call: CallId,
-        /// The answer.
+        /// The response.
         response: ClientResponse,
     },
-    /// Ends in exactly one `Stored` with this token.
+    /// Executes a storage operation, which results in exactly one `Stored` with the same token.
     Store {
-        /// Names the operation.
+        /// The operation's token.
         token: StoreToken,
-        /// What to do.
+        /// The operation.
         op: StoreOp,
     },
-    /// For logs, metrics and oracles. A host may drop it.
+    /// An event for logs, metrics and oracles. The host may drop it.
     Notice(Notice),
 }
 
-/// The answer of one call.
+/// The response to a client call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientResponse {
-    /// What became of the request.
+    /// The request's outcome.
     pub outcome: Outcome,
-    /// The version that was seen (reads, misses too) or chosen (writes, indeterminate ones too); absent when neither.
+    /// The version that was read (also for a miss) or chosen (also for an indeterminate write); `Version::ABSENT` if
+    /// there is none.
     pub version: Version,
-    /// What the answer lets its client say it has seen: for a later write, which then buries exactly that.
+    /// The causal context of this response. A later write that carries it supersedes exactly the versions that it
+    /// covers.
     pub context: CausalContext,
-    /// Distinct homes whose answers stand behind this.
+    /// Number of distinct replicas whose responses support this result.
     pub acks: u8,
-    /// Of a read: which homes.
+    /// For a read, the replicas that responded.
     pub via: Vec<NodeId>,
-    /// Homes that could not be reached, in whose place others stand behind this. Unless it is 0 this is no quorum: who asks
-    /// homes alone may not see it yet.
+    /// Number of unreachable replicas that fallbacks substituted for. If it is not 0, the result is not a strict
+    /// quorum, and a read of the true replicas alone may not see it yet.
     pub hints: u8,
-    /// Of a write: some home holds a version that is newer and too far ahead of this node's clock to be one of its time,
-    /// so that the write may not be seen. The next write of the key by this node takes its place.
+    /// For a write, set if a replica holds a newer version that is too far ahead of this node's clock, so that the
+    /// write may not be visible. This node's next write to the key supersedes that version.
     pub superseded: Option<ClockAhead>,
-    /// Of a read: how long the newest value lasts from now on, if it ends.
+    /// For a read, the remaining TTL of the newest value, if it has one.
     pub lasts: Option<Duration>,
 }
 
 impl ClientResponse {
-    /// An answer of which nothing is known but this.
+    /// Creates a response with only an outcome and a version.
     pub fn of(outcome: Outcome, version: Version) -> Self {
         let context = CausalContext::EMPTY;
         Self { outcome, version, context, acks: 0, via: Vec::new(), hints: 0, superseded: None, lasts: None }
     }
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// What the key holds: one value, or several that were written without knowing of each other.
+    /// The key's value, or its siblings if there were concurrent writes.
     Values(Values),
-    /// There is nothing, or it was deleted.
+    /// The key has no value, or it was deleted.
     Missing,
-    /// The write is durable on as many homes as were asked for.
+    /// The write is durable on the requested number of replicas.
     Stored,
-    /// What was attempted is done, and durable on all members of the chain.
+    /// The conditional write was applied and is durable on all chain members.
     Changed {
-        /// The value that was there before.
+        /// The previous value.
         before: Option<Bytes>,
     },
-    /// Nothing was changed: the condition does not hold, or what would have come of it is no value that may be.
+    /// Nothing was changed: the condition failed, or the result would not be a valid value.
     Unmet {
-        /// The value that is there, if that was to be told.
+        /// The current value, if the request asked for it.
         held: Option<Bytes>,
     },
-    /// It did not happen, and will not: too few homes can answer.
+    /// The request had no effect and never will, because too few replicas are available.
     Unavailable(Unavailable),
-    /// It did not happen: too much is going on. Try again after so long.
+    /// The request had no effect because the node is overloaded.
     Overloaded {
-        /// When to try again.
+        /// The suggested delay before a retry.
         retry_after: Duration,
     },
-    /// It did not happen: it cannot be done as asked.
+    /// The request had no effect because it is invalid.
     Refused(RequestRefusal),
-    /// It may have happened, or may yet. The response's version names it: a retry that presents it is the same write.
+    /// The write may have taken effect, or may still do so. A retry that presents the response's version counts as the
+    /// same write.
     Unknown,
 }
 
-/// Why too few homes can answer.
+/// The reason why a request was unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unavailable {
     /// This node has just started.
     Starting,
-    /// This node has no identity, or its peers refuse the one it has: it must stay out.
+    /// This node is not an active member: it has no identity, or its peers reject the one that it has.
     Blank,
-    /// The time ran out before enough homes had answered.
+    /// The request timed out before a quorum responded.
     TimedOut {
-        /// How many had.
+        /// Number of replicas that responded.
         have: u8,
-        /// How many were needed.
+        /// Number of replicas needed.
         need: u8,
     },
-    /// Enough homes answered in time, and none had seen what the reader has.
+    /// A quorum responded in time, but its records did not cover the reader's causal context.
     Behind,
-    /// This node's clock cannot be trusted to stamp a new write.
+    /// This node's wall clock is not trusted to timestamp a new write.
     ClockDoubted {
-        /// How far it is ahead of most others, in microseconds, if that is known.
+        /// How far it is ahead of the peers' median, in microseconds, if known.
         ahead_micros: Option<i64>,
     },
-    /// So many homes said no that the rest cannot be enough.
+    /// So many replicas refused that the rest cannot form a quorum.
     TooManyRefusals {
-        /// How many said yes.
+        /// Number of replicas that acked.
         have: u8,
-        /// How many were needed.
+        /// Number of replicas needed.
         need: u8,
     },
-    /// So many homes are silent that the rest cannot be enough: nobody was asked.
+    /// So many replicas are unreachable that the rest cannot form a quorum. Nothing was sent.
     Silent {
-        /// How many could answer.
+        /// Number of reachable replicas.
         have: u8,
-        /// How many were needed.
+        /// Number of replicas needed.
         need: u8,
     },
 }
 
-/// Why a request cannot be done as asked.
+/// The reason why a request is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestRefusal {
     /// No keyspace's prefix matches the key.
     NoKeyspace,
-    /// The value is too long.
+    /// The value is too large.
     ValueTooLarge {
-        /// Its length in bytes.
+        /// Its size in bytes.
         bytes: usize,
-        /// The most that is taken.
+        /// The maximum size in bytes.
         bytes_max: usize,
     },
-    /// More homes than the keyspace keeps copies, or none.
+    /// The number of replicas requested is zero or greater than the keyspace's N.
     HomesOutOfRange {
-        /// How many were asked for.
+        /// The number requested.
         asked: u8,
-        /// N of the keyspace.
+        /// The keyspace's N.
         n: u8,
     },
-    /// `linearizable` was asserted of a keyspace that is not.
+    /// The request asserted `linearizable`, but the keyspace is not.
     NotLinearizable,
-    /// A register keyspace has one level; the one asked for is another.
+    /// The keyspace has one fixed consistency level, and the request specified another.
     LevelFixed,
-    /// The context or presented version lies too far in the future to be one of ours.
+    /// The context or presented version is too far in the future to have come from this cluster.
     VersionAhead {
-        /// How far ahead of this node's wall, in microseconds.
+        /// How far it is ahead of this node's wall clock, in microseconds.
         by_micros: u64,
     },
-    /// The key has as many values as it may that nobody has merged: read them, and write with the context of that read.
+    /// The key has reached its sibling limit. Read the siblings, then write with the context of that read.
     TooManySiblings {
-        /// How many.
+        /// The current number of siblings.
         values: usize,
     },
-    /// Values of this keyspace do not end by themselves.
+    /// The keyspace does not support TTLs.
     NoExpiry,
-    /// Only homes in the coordinator's region were to count, and it has none of the key.
+    /// The level counts only replicas in the coordinator's region, and the key has none there.
     NoLocalCopies,
-    /// Only the keys of chains can be looked at and written in one step.
+    /// Atomic conditional writes are supported only by chain keyspaces.
     NotAChain,
-    /// Chains know a write again by the name of a client that a node has given out ([`crate::id::ClientId`]), and by nothing else.
+    /// Chains recognize a retry only by a `ClientId` that a node has issued, and the request used another kind of id or
+    /// a version.
     NotRegistered,
-    /// The operation id was used for another operation before.
+    /// The operation id was already used for a different operation.
     IdReused,
-    /// The operation id lies at or below what this coordinator has forgotten: it may have been done.
+    /// The operation id is at or below this coordinator's eviction watermark, so the operation may already have been
+    /// executed.
     IdTooOld,
 }
 
@@ -206,7 +215,7 @@ impl From<NoSuchLevel> for RequestRefusal {
     }
 }
 
-/// The buffer a node fills. The host drains it after each input.
+/// The buffer that a node appends its effects to. The host drains it after each input.
 #[derive(Clone, Default, Debug)]
 pub struct Effects {
     all: Vec<Effect>,
@@ -214,24 +223,24 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// A buffer for a host that follows no single request: marks are left out, and what a coordinator tells of each of
-    /// its requests but that it repaired something. What a node does is the same, for a tenth fewer instructions a write.
+    /// Creates a buffer without request tracing: coverage points and per-request notices, except those for read
+    /// repairs, are omitted. The node behaves the same and needs about 10% fewer instructions per write.
     pub fn of_results() -> Self {
         Self { follows_no_request: true, ..Self::default() }
     }
-    /// Whether marks and notices of each request are wanted.
+    /// Returns whether coverage points and per-request notices are wanted.
     pub(crate) fn follow_requests(&self) -> bool {
         !self.follows_no_request
     }
-    /// Appends one.
+    /// Appends an effect.
     pub fn push(&mut self, effect: Effect) {
         self.all.push(effect);
     }
-    /// Takes all, in order, and keeps the buffer for the next input.
+    /// Removes all effects in order, keeping the allocation for the next input.
     pub fn drain(&mut self) -> Drain<'_, Effect> {
         self.all.drain(..)
     }
-    /// All, in order.
+    /// Returns all effects in order.
     pub fn as_slice(&self) -> &[Effect] {
         &self.all
     }

@@ -1,4 +1,4 @@
-//! What a node tells of itself: logs, metrics and oracles listen, and nothing that it does depends on them.
+//! Notices: typed events that a node emits for logs, metrics and oracles. The node's behaviour never depends on them.
 
 use crate::cluster::ChangeError;
 use crate::io::message::{ChainId, IdentityRefusal};
@@ -9,292 +9,294 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// A fact worth telling, by the protocol that tells it: typed, so that logs, metrics and oracles need not read words.
+/// An event, grouped by the protocol that emits it. It is typed so that logs, metrics and oracles need not parse text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
-    /// Who this node is, and whom it knows.
+    /// This node's membership status, and its acceptance of peers.
     Identity(IdentityNotice),
-    /// How a client's request goes.
+    /// The progress of client requests.
     Coordinator(CoordinatorNotice),
-    /// What the cluster is.
+    /// Changes to the cluster metadata.
     Configuration(ConfigurationNotice),
-    /// What time it is.
+    /// Clock skew and wall-clock trust.
     Clock(ClockNotice),
-    /// What homes have missed.
+    /// Hinted handoff.
     Hints(HintNotice),
-    /// Whether homes hold the same.
+    /// Anti-entropy results.
     Repair(RepairNotice),
-    /// Who decides on changes of the cluster.
+    /// Raft leadership.
     ConfigLog(ConfigLogNotice),
-    /// Who is there.
+    /// Failure detection.
     Membership(MembershipNotice),
-    /// What becomes of the requests of chains.
+    /// The progress of chain requests.
     Chain(ChainNotice),
-    /// A peer's clock reading or stamp ran too far ahead and was not adopted.
+    /// A peer's clock reading or timestamp was too far ahead and was rejected.
     ClockRefused {
-        /// Whose.
+        /// The peer.
         peer: NodeId,
-        /// How far ahead, in microseconds.
+        /// How far ahead it was, in microseconds.
         by_micros: u64,
     },
-    /// A rare branch was taken: see [`crate::reach`]. Coverage and nothing else: nobody may act on its words.
+    /// A coverage point was reached. For coverage reports only; no code may act on its name.
     Mark(Cow<'static, str>),
 }
 
-/// What identity has to tell.
+/// Events of the identity protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityNotice {
-    /// All members know this node; it counts.
+    /// All members know this node; it serves requests and counts toward quorums.
     Ready,
-    /// This node stays out.
+    /// This node is fenced and serves no requests.
     Blank(BlankReason),
-    /// A node without a place in the cluster asks to be let in. Whoever decides answers with [`crate::cluster::Change`].
+    /// A node that is not a member requests admission. It is admitted by committing a configuration change.
     AsksIn {
-        /// Which.
+        /// The id of the node or change concerned.
         node: NodeId,
-        /// The life that it asks with.
+        /// The incarnation that requests admission.
         incarnation: Incarnation,
     },
-    /// A peer was refused.
+    /// A peer was rejected.
     PeerRefused {
-        /// Which.
+        /// The id of the node or change concerned.
         peer: NodeId,
-        /// Why.
+        /// The reason.
         reason: IdentityRefusal,
     },
 }
 
-/// What chains have to tell.
+/// Events of chain replication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChainNotice {
-    /// A call was taken on.
+    /// A client call was accepted.
     Begun {
-        /// Which call.
+        /// The call.
         call: CallId,
-        /// The name that all members know the request by.
+        /// The id by which all chain members know the request.
         once: RequestId,
     },
-    /// The head has given a request its place.
+    /// The head assigned a request its sequence number.
     Ordered {
-        /// Which request.
+        /// The request.
         once: RequestId,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// Its version.
+        /// The version of the request's update.
         version: Version,
-        /// Whether it changes anything.
+        /// Whether the condition held, so that the update changes the key.
         is_met: bool,
     },
-    /// The last member says that everybody has all updates up to a place.
+    /// The tail committed all updates up to a sequence number.
     Committed {
-        /// Which chain.
+        /// The chain.
         of: ChainId,
-        /// The place.
+        /// The last committed sequence number.
         up_to: u64,
     },
-    /// A member answers a read without asking anybody.
+    /// A member served a read locally, without a confirmation round.
     AnsweredAlone {
-        /// Of which chain.
+        /// The chain.
         of: ChainId,
     },
 }
 
-/// What clocks have to tell.
+/// Clock events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClockNotice {
-    /// A peer told what its wall shows.
+    /// A reading of a peer's wall clock arrived.
     Offset {
-        /// Which.
+        /// The id of the node or change concerned.
         peer: NodeId,
-        /// How far its wall is ahead of ours, in microseconds.
+        /// How far the peer's wall clock is ahead of the local one, in microseconds.
         ahead_micros: i64,
     },
-    /// This node's wall is trusted from now on, or no longer: without trust it stamps no new writes.
+    /// The local wall clock gained or lost trust. An untrusted clock timestamps no new writes.
     Trust {
-        /// Whether it is.
+        /// Whether it is trusted now.
         is_trusted: bool,
-        /// How far it is ahead of most others, in microseconds, if that is known; absent while it is trusted.
+        /// How far it is ahead of the peers' median, in microseconds. `None` if that is unknown or the clock is
+        /// trusted.
         ahead_micros: Option<i64>,
     },
-    /// This node's hybrid clock has run ahead of its trusted wall and goes back as soon as that is durable.
+    /// The HLC has run ahead of the trusted wall clock, and will be set back once the lowered bound is durable.
     SetBack {
         /// How far it is ahead, in microseconds.
         by_micros: u64,
     },
 }
 
-/// What the cluster is, as far as this node has made it durable.
+/// Events about the cluster metadata that this node has made durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigurationNotice {
-    /// From now on this node acts under this epoch: it is durable here, and every store that it was asked for before
-    /// has ended.
+    /// This node has switched to a new epoch. The epoch is durable here, and every storage operation issued before it
+    /// has completed.
     Configured {
-        /// Every change up to this one was read.
+        /// The last applied epoch.
         epoch: Epoch,
     },
-    /// The same for one partition, of which a peer told it more.
+    /// This node has switched one partition to a newer epoch, learned from a peer.
     Learned {
-        /// Which group.
+        /// The partition's placement group.
         group: GroupId,
-        /// Which partition of it.
+        /// The partition.
         partition: PartitionId,
-        /// The epoch that it acts under there.
+        /// The partition's new epoch.
         epoch: Epoch,
     },
-    /// A member came, came back in a new life, or left: the host keeps connections to those that are present.
+    /// A member joined, rejoined with a new incarnation, or left. The host keeps connections to the members that are
+    /// present.
     Member {
-        /// Which.
+        /// The id of the node or change concerned.
         node: NodeId,
-        /// Where it listens, as the host writes addresses; empty where the host's own configuration knows.
+        /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
         address: String,
-        /// Whether it is a member now.
+        /// Whether it is now a member.
         present: bool,
     },
-    /// A change was not taken, since those before it are missing. The host goes on from the one that is wanted.
+    /// A change was rejected because earlier ones are missing. The host must resume from `wanted`.
     Gap {
-        /// Which comes next.
+        /// The next expected epoch.
         wanted: Epoch,
     },
-    /// A change does not fit what the cluster is: it counts as read, and changed nothing.
+    /// A committed change is invalid in the current state. It counts as applied and changed nothing.
     Unfit {
-        /// Which.
+        /// The id of the node or change concerned.
         epoch: Epoch,
-        /// Why.
+        /// The reason.
         error: ChangeError,
     },
 }
 
-/// What a coordinator has to tell.
+/// Coordinator events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CoordinatorNotice {
-    /// A call was taken on as a request of its own.
+    /// A client call was accepted as a new request.
     Begun {
-        /// Which call.
+        /// The call.
         call: CallId,
-        /// The request's name from here on.
+        /// The id of the new request.
         request: RequestId,
     },
-    /// A call is a retry of a request that is still in flight, and shares its answer.
+    /// A call is a retry of a request that is still in flight, and will get the same response.
     Joined {
-        /// Which call.
+        /// The call.
         call: CallId,
         /// The request that it joined.
         request: RequestId,
     },
-    /// A write is coordinated by another node in this one's place.
+    /// A write was forwarded to another node to coordinate.
     Forwarded {
-        /// Which request.
+        /// The request.
         request: RequestId,
-        /// The name under which the other node knows the write.
+        /// The id under which the other node knows the write.
         once: RequestId,
     },
-    /// A write that another node forwarded was taken on as a request of this one.
+    /// A write forwarded by another node was accepted as a local request.
     TakenOver {
-        /// The name that the other node gave it.
+        /// The forwarding node's id for the write.
         once: RequestId,
-        /// The request's name here.
+        /// The id of the local request.
         request: RequestId,
     },
     /// A version was chosen for a write.
     Chosen {
-        /// Which request.
+        /// The request.
         request: RequestId,
-        /// Which key.
+        /// The key.
         key: Key,
         /// The version.
         version: Version,
     },
-    /// A version that was chosen will never be anybody's: the home that was to mint the write has refused it for good.
+    /// A chosen version will never be used: the replica that was to assign the write's dot has definitely rejected it.
     Withdrawn {
-        /// Which request.
+        /// The request.
         request: RequestId,
         /// The version.
         version: Version,
     },
-    /// A phase is complete: these homes answered yes.
+    /// A phase reached its quorum.
     PhaseDone {
-        /// Which request.
+        /// The request.
         request: RequestId,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// What kind of phase.
+        /// The kind of phase.
         phase: PhaseKind,
-        /// What was seen (query) or stored (store).
+        /// The summary of the records found (query) or sent (store).
         summary: Summary,
-        /// The homes that answered yes.
+        /// The replicas that acked.
         homes: Vec<NodeId>,
     },
-    /// A read has sent what it found to a home that lagged, and does not wait for it.
+    /// A read sent its result to a lagging replica without waiting for an ack.
     RepairedInBackground,
 }
 
-/// What becomes of writes that homes have missed.
+/// Hinted handoff events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HintNotice {
-    /// A home has missed a write, which is kept here for it.
+    /// A hint was recorded here for a replica that missed a write.
     Kept {
-        /// Which home.
+        /// The target replica.
         home: NodeId,
     },
-    /// A home has missed more of a partition than is noted by key: once it is there again, what it lacks has to be found by
-    /// comparing, or it is brought everything.
+    /// Key-only hints are no longer recorded for a replica and partition. When the replica returns, anti-entropy finds
+    /// what it lacks, or it is sent the whole partition.
     Everything {
-        /// Which home.
+        /// The target replica.
         home: NodeId,
-        /// It has been away for too long; otherwise there was no room.
+        /// True if the replica was down for too long; false if the hints had no space left.
         is_late: bool,
     },
-    /// A home has durably taken something that it had missed.
+    /// A replica has durably stored a write that it had missed.
     Taken {
-        /// Which home.
+        /// The target replica.
         home: NodeId,
     },
-    /// Nothing is kept for a home any more.
+    /// No hints are left for a replica.
     Drained {
-        /// Which home.
+        /// The target replica.
         home: NodeId,
     },
 }
 
-/// What homes find when they compare themselves.
+/// Anti-entropy events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairNotice {
-    /// This node and another hold the same of all that both keep.
+    /// This node and a peer have equal data in all partitions that they share.
     Equal {
-        /// Which other.
+        /// The peer.
         with: NodeId,
     },
-    /// They do not: what one of them lacks will be brought to it.
+    /// This node and a peer differ. Each will be sent what it lacks.
     Differed {
-        /// Which other.
+        /// The peer.
         with: NodeId,
-        /// How often one of the two lacked something of a key.
+        /// Number of times that one of the two was found to lack part of a key's record.
         keys: u64,
     },
 }
 
-/// What nodes find out about each other.
+/// Failure detector events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipNotice {
-    /// A node does not answer; it may still speak up.
+    /// A node failed to respond, and may still refute the suspicion.
     Suspected {
-        /// Which.
+        /// The id of the node or change concerned.
         node: NodeId,
     },
-    /// It has not.
+    /// A suspected node did not refute in time.
     Down {
-        /// Which.
+        /// The id of the node or change concerned.
         node: NodeId,
     },
-    /// It is there again.
+    /// A node is alive again.
     Alive {
-        /// Which.
+        /// The id of the node or change concerned.
         node: NodeId,
     },
 }
 
 impl MembershipNotice {
-    /// Whom it is about.
+    /// Returns the node that the event is about.
     pub fn node(self) -> NodeId {
         let (Self::Suspected { node } | Self::Down { node } | Self::Alive { node }) = self;
         node
@@ -306,14 +308,14 @@ impl From<MembershipNotice> for Notice {
         Self::Membership(notice)
     }
 }
-/// What the configuration log has to tell.
+/// Raft events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigLogNotice {
-    /// This node was elected.
+    /// This node became leader.
     Leads {
-        /// In which election: nobody else is in the same.
+        /// Its term. No other node is leader in the same term.
         term: Term,
-        /// The last entry that it had then.
+        /// Its last log entry at that time.
         last: EntryId,
     },
 }
@@ -359,31 +361,31 @@ impl From<CoordinatorNotice> for Notice {
     }
 }
 
-/// Kinds of coordinator phases.
+/// The kind of a coordinator phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PhaseKind {
-    /// Asking homes what they hold.
+    /// Querying the replicas.
     Query,
     /// Storing a new version.
     Store,
-    /// Writing back what a read found.
+    /// Writing back a read's result.
     WriteBack,
 }
 
-/// Why a node counts for nothing.
+/// The reason why a node is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlankReason {
     /// Its disk holds no identity.
     NoIdentity,
-    /// A peer refused it.
+    /// A peer rejected it.
     Refused {
-        /// Which peer.
+        /// The peer.
         by: NodeId,
-        /// Why.
+        /// The reason.
         reason: IdentityRefusal,
     },
-    /// The cluster has let it go: others keep what it kept.
+    /// It was removed from the cluster, and other nodes hold its data.
     Removed,
-    /// It asked to be let in with a life that was let in before, and replaced since: it stands on an old copy of a disk.
+    /// It requested admission with an incarnation that has since been replaced: it is running on an old copy of a disk.
     Replaced,
 }

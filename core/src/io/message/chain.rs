@@ -1,4 +1,4 @@
-//! The words of [`crate::chain`].
+//! Messages of chain replication.
 
 use super::kind::kinds;
 use crate::types::chain_update::{Attempt, Forgotten, Update};
@@ -10,121 +10,123 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// | message     | from                 | to                    | when                                                          |
-/// |-------------|----------------------|-----------------------|---------------------------------------------------------------|
-/// | `Order`     | coordinator          | the head              | a client writes; again until it is answered                   |
-/// | `Read`      | coordinator          | a member that serves  | a client reads, and the coordinator is none itself            |
-/// | `Answer`    | whoever was asked    | coordinator           | the update is committed, or the value known to be the latest  |
-/// | `Append`    | a member             | the one behind it     | an update is on its own disk; again until it is committed     |
-/// | `Committed` | the last member      | all others            | an update is on its disk, and so on everybody's               |
-/// | `Ready`     | a member             | the one before it     | it has started, or joined: what comes next?                   |
-/// | `Confirm`   | a member that serves | all others            | it answers a read without a lease                             |
-/// |             | coordinator          | the second member     | the head does not answer, and only members can leave it out   |
-/// | `Confirmed` | whoever is asked     | that one              | it knows of no later epoch                                    |
-/// | `Knock`     | a home that is out   | the last that serves  | it wants to join                                              |
-/// | `Fetch`     | whoever joins        | the last that serves  | it lacks what was written while it was away                   |
-/// | `Rows`      | that one             | whoever joins         | it is asked                                                   |
-/// | `Behind`    | anybody              | whoever speaks        | of an epoch that it does not know yet, or asks again          |
+/// A chain replication message.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Order` | coordinator | head | a client writes; retried until answered |
+/// | `Read` | coordinator | serving member | a client reads and the coordinator is not a serving member |
+/// | `Answer` | head or member | coordinator | the update is committed, or the value is known to be current |
+/// | `Append` | member | successor | an update is durable locally; retried until committed |
+/// | `Committed` | tail | other members | an update is durable at the tail, and so on all members |
+/// | `Ready` | member | predecessor | the member has started or joined, and needs the next updates |
+/// | `Confirm` | serving member | other members | it serves a read without a lease |
+/// | | coordinator | second member | the head is unresponsive, and only members can exclude it |
+/// | `Confirmed` | recipient of `Confirm` | its sender | it knows of no later epoch |
+/// | `Knock` | excluded replica | last serving member | it wants to rejoin |
+/// | `Fetch` | joining member | last serving member | it lacks the writes made while it was excluded |
+/// | `Rows` | last serving member | joining member | in reply to `Fetch` |
+/// | `Behind` | any node | sender of a message | the message has an unknown epoch, or is a retry |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChainMessage {
-    /// "Do this, once."
+    /// Asks the head to execute a write at most once.
     Order {
-        /// Whose request.
+        /// The chain.
         of: ChainId,
-        /// Its name: whoever asks again uses the same.
+        /// The deduplication ID. Retries use the same one.
         once: RequestId,
-        /// The client's own name for it, if it has one.
+        /// The client's own request ID, if it supplied one.
         named: Option<Named>,
-        /// How much time is left.
+        /// The time remaining until the request's deadline.
         within: Duration,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// What.
+        /// The write to apply.
         attempt: Attempt,
     },
-    /// "What is there?"
+    /// Asks a serving member for the current value of a key.
     Read {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// The name of the request.
+        /// The request ID.
         request: RequestId,
-        /// Which key.
+        /// The key.
         key: Key,
     },
-    /// The end of either.
+    /// The reply to `Order` or `Read`.
     Answer {
-        /// The request's name.
+        /// The ID of the request being answered.
         request: RequestId,
-        /// What came of it.
+        /// The outcome.
         answer: ChainAnswer,
     },
-    /// "This comes next."
+    /// Passes the next update to the successor.
     Append {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// What.
+        /// The write to apply.
         update: Update,
     },
-    /// "Everybody has all updates up to this one."
+    /// Reports that all members hold every update up to `up_to`.
     Committed {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// Its place.
+        /// The sequence number of the last such update.
         up_to: u64,
     },
-    /// "I have all up to here: what comes next?"
+    /// Reports that the sender has every update up to `up_to`, and asks for the following ones.
     Ready {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// Its place.
+        /// The sequence number of the last such update.
         up_to: u64,
-        /// Up to here they are on its disk.
+        /// The sequence number up to which the updates are durable on the sender.
         stored: u64,
     },
-    /// "Is this still the chain?"
+    /// Asks whether this epoch of the chain is still current.
     Confirm {
-        /// Which.
+        /// The chain.
         of: ChainId,
-        /// Counts the questions of a member.
+        /// The sequence number of the sender's confirmation round.
         round: u64,
     },
-    /// "As far as I know."
+    /// Confirms that the sender knows of no later epoch.
     Confirmed {
-        /// Which.
+        /// The chain.
         of: ChainId,
-        /// That of the question.
+        /// Echoed from the request.
         round: u64,
     },
-    /// "I am there again."
+    /// Asks to rejoin the chain.
     Knock {
-        /// In which chain it has a place.
+        /// The chain of which the sender is an excluded replica.
         of: ChainId,
     },
-    /// "What was written while I was away?"
+    /// Requests the rows written while the sender was excluded.
     Fetch {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// Only what was written behind this place.
+        /// Only rows written after this sequence number are requested.
         above: u64,
-        /// Only keys behind this one.
+        /// Only keys after this one are requested.
         after: Option<Key>,
     },
-    /// "This."
+    /// One page of rows, in reply to `Fetch`.
     Rows {
-        /// In which chain.
+        /// The chain.
         of: ChainId,
-        /// That of the question.
+        /// Echoed from the request.
         after: Option<Key>,
-        /// Keys and what they hold.
+        /// The keys and their records.
         rows: Vec<(Key, Record)>,
-        /// More may follow behind this key.
+        /// The key after which to resume, if more rows may follow.
         resume: Option<Key>,
-        /// From where on it takes updates.
+        /// The point from which the joining member takes updates.
         base: Base,
     },
-    /// "I am there, and know no later epoch than this."
+    /// Reports the latest epoch that the sender knows, and shows that the sender is alive.
     Behind {
-        /// The chain as it is known.
+        /// The chain, with the sender's epoch.
         of: ChainId,
     },
 }
@@ -146,19 +148,20 @@ kinds! {
     155 Behind "Behind" Data,
 }
 
-/// A partition's chain under an epoch: members hear each other under the same one only.
+/// A partition's chain in one epoch. Members accept each other's messages only in the same epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChainId {
-    /// Which group.
+    /// The group.
     pub group: GroupId,
-    /// Which partition of it.
+    /// The partition within the group.
     pub partition: PartitionId,
-    /// The epoch of the partition.
+    /// The partition's epoch.
     pub epoch: Epoch,
 }
 
 impl ChainMessage {
-    /// Whether it is said only by somebody who hears: another one may speak though nothing reaches it.
+    /// Returns whether the message shows that its sender receives messages. Other messages may come from a node that
+    /// can send but not receive.
     pub fn shows_hearing(&self) -> bool {
         match self {
             Self::Answer { .. }
@@ -176,7 +179,7 @@ impl ChainMessage {
         }
     }
 
-    /// Which chain it is about; an answer is about a request.
+    /// Returns the chain that the message belongs to, or `None` for an `Answer`, which belongs to a request.
     pub fn of(&self) -> Option<ChainId> {
         match self {
             Self::Answer { .. } => None,
@@ -195,50 +198,51 @@ impl ChainMessage {
     }
 }
 
-/// Where somebody who joins begins to take updates.
+/// The state from which a joining member starts to take updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// All updates up to this place are among the rows that come with it, or those that follow.
+    /// All updates up to this sequence number are reflected in the accompanying rows or in later pages.
     pub settled: u64,
-    /// Up to this place some may have been acknowledged, though nobody here knows: whoever joins must have them before it serves.
+    /// Updates up to this sequence number may have been acknowledged without the sender knowing. The joining member
+    /// must have them before it serves.
     pub stored: u64,
-    /// Requests that nobody can be asked about any more.
+    /// Bounds on the request IDs whose outcomes are no longer remembered.
     pub forgotten: Forgotten,
-    /// The same of clients.
+    /// Bounds on the clients whose results are no longer remembered.
     pub strangers: Forgotten,
-    /// What is remembered of all others; with the first rows only.
+    /// The remembered results of all other clients. Sent only with the first page.
     pub clients: Vec<(ClientId, Results)>,
 }
 
-/// What came of a request.
+/// The outcome of a chain request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChainAnswer {
-    /// It is done.
+    /// The write was applied.
     Done {
         /// The version of the write.
         version: Version,
-        /// What was there before, as far as the head has looked. Who is asked again later does not know.
+        /// The previous value, if the head read it. It is not available when a retry is answered later.
         before: Option<There>,
     },
-    /// Its condition did not hold, so nothing was changed.
+    /// The write's condition did not hold, so nothing was changed.
     Unmet {
-        /// What is there, if that is still known.
+        /// The current value, if it is still known.
         held: Option<There>,
     },
-    /// What there is.
+    /// The result of a read.
     Found {
-        /// Its version.
+        /// The version of the key.
         version: Version,
         /// The value, if there is one.
         value: Option<Bytes>,
     },
-    /// Nothing was done, and this is not whom to ask.
+    /// Nothing was done; the request must go to another node.
     Elsewhere,
-    /// It may have been done.
+    /// The outcome is indeterminate: the write may have been applied.
     Unknown,
 }
 
-/// What a key held when its head looked.
+/// The contents of a key when the head read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct There {
     /// The version of the last write.

@@ -1,4 +1,4 @@
-//! The words of [`crate::config_log`].
+//! Messages of the Raft log that replicates the cluster configuration.
 
 use super::kind::kinds;
 use crate::cluster::{Change, ClusterRow, Entry};
@@ -7,124 +7,127 @@ use crate::types::time::Instant;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// | message       | from        | to          | when                                                              |
-/// |---------------|-------------|-------------|-------------------------------------------------------------------|
-/// | `RequestVote` | a candidate | each voter  | no leader was heard for long; first as a trial                    |
-/// | `TimeoutNow`  | the leader  | a voter     | it leaves the cluster, and that one can lead in its place         |
-/// | `Vote`        | a voter     | a candidate | it was asked, and hears no leader itself                          |
-/// | `Append`      | the leader  | each voter  | that one lacks entries; again until it has them                   |
-/// | `Appended`    | a voter     | the leader  | they are on its disk, or do not fit what it has                   |
-/// | `Heartbeat`   | the leader  | each voter  | there is nothing to append                                        |
-/// | `Heard`       | a voter     | the leader  | it has heard a heartbeat                                          |
-/// | `AskLease`    | anybody     | the leader  | it answers reads for chains: see [`crate::lease`]                 |
-/// | `Lease`       | the leader  | that one    | nobody else leads, and it is left out of none                     |
-/// | `Propose`     | anybody     | a voter     | something is to change; and from there to the leader              |
-/// | `Fetch`       | anybody     | a node      | that one has read more changes                                    |
-/// | `Entries`     | that node   | who fetches | it has the next ones still                                        |
-/// | `State`       | that node   | who fetches | it has not, or a node was let in                                  |
+/// A Raft message of the configuration service.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `RequestVote` | candidate | each voter | the election timeout expired; first as a pre-vote |
+/// | `TimeoutNow` | leader | a voter | the leader is leaving and that voter can take over |
+/// | `Vote` | voter | candidate | in reply to `RequestVote`, if the voter has no live leader |
+/// | `Append` | leader | each voter | the voter lacks entries; retried until it has them |
+/// | `Appended` | voter | leader | the entries are durable, or do not match its log |
+/// | `Heartbeat` | leader | each voter | there is nothing to append |
+/// | `Heard` | voter | leader | in reply to `Heartbeat` |
+/// | `AskLease` | any node | leader | the node serves chain reads and needs a read lease |
+/// | `Lease` | leader | that node | leadership is confirmed and the node is not being excluded from a chain |
+/// | `Propose` | any node | a voter | a change is wanted; the voter forwards it to the leader |
+/// | `Fetch` | any node | another node | the other node has applied more entries |
+/// | `Entries` | that node | fetching node | it still has the next entries |
+/// | `State` | that node | fetching node | it no longer has them, or a node was admitted |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigLogMessage {
-    /// "Do I get your vote?"
+    /// Requests a vote or a pre-vote.
     RequestVote {
-        /// In which election.
+        /// The term of the election.
         term: Term,
-        /// The candidate's last entry.
+        /// The candidate's last log entry.
         last: EntryId,
-        /// "Would I?": nothing is given yet, and nobody's term changes.
+        /// Whether this is a pre-vote, which casts no vote and changes no term.
         is_trial: bool,
-        /// The leader itself wants this: it is no reason to refuse that one hears it.
+        /// Whether the leader requested this election (leadership transfer). A live leader is then no reason to refuse.
         is_called: bool,
     },
-    /// "Lead in my place."
+    /// Tells a voter to start an election immediately, to transfer leadership to it.
     TimeoutNow {
-        /// The leader's.
+        /// The leader's term.
         term: Term,
     },
-    /// "You do", or "you do not".
+    /// Grants or denies a vote.
     Vote {
-        /// The latest election that the voter has heard of.
+        /// The voter's current term.
         term: Term,
-        /// Which election was asked about.
+        /// The term for which the vote was requested.
         asked: Term,
-        /// As in the question.
+        /// Echoed from the request.
         is_trial: bool,
-        /// Whether the candidate has it.
+        /// Whether the vote is granted.
         is_given: bool,
     },
-    /// "These come next."
+    /// Replicates log entries (Raft's `AppendEntries`).
     Append {
-        /// The leader's.
+        /// The leader's term.
         term: Term,
-        /// The entry before the first of these.
+        /// The entry that precedes the first of `entries`.
         before: EntryId,
-        /// The next ones, in order.
+        /// Consecutive log entries.
         entries: Vec<Entry>,
-        /// Everything up to here is decided.
+        /// The commit index: all entries up to this epoch are committed.
         committed: Epoch,
     },
-    /// "I have them", or "they do not fit".
+    /// The reply to `Append`.
     Appended {
-        /// The voter's.
+        /// The voter's term.
         term: Term,
-        /// Whether the entry before them was there.
+        /// Whether the voter's log contained the preceding entry.
         is_fitting: bool,
-        /// Up to here it has what the leader has; where they do not fit, it may have.
+        /// On success, the last index at which the voter's log matches the leader's. On rejection, the last at which it
+        /// may match.
         up_to: Epoch,
     },
-    /// "I am still here."
+    /// Maintains the leader's authority while there is nothing to append.
     Heartbeat {
-        /// The leader's.
+        /// The leader's term.
         term: Term,
-        /// Everything up to here is decided.
+        /// The commit index: all entries up to this epoch are committed.
         committed: Epoch,
-        /// When it was said, by the leader's clock.
+        /// The time of sending, on the leader's clock.
         sent: Instant,
     },
-    /// "So am I."
+    /// The reply to `Heartbeat`.
     Heard {
-        /// The voter's.
+        /// The voter's term.
         term: Term,
-        /// That of the heartbeat.
+        /// Echoed from the heartbeat.
         sent: Instant,
     },
-    /// "May I answer reads alone?"
+    /// Requests a read lease, which allows serving chain reads locally.
     AskLease {
-        /// Of the question.
+        /// Identifies the request.
         name: u64,
     },
-    /// "You may, for a while since you asked."
+    /// Grants a read lease, whose duration counts from the time of the request.
     Lease {
-        /// That of the question.
+        /// Echoed from the request.
         name: u64,
-        /// If you have read all up to here.
+        /// The lease is valid only once the holder has applied all entries up to this epoch.
         since: Epoch,
     },
-    /// "Let this be decided."
+    /// Proposes a configuration change.
     Propose {
-        /// Up to which change whoever wants it had read.
+        /// The last epoch that the proposer had applied.
         known: Epoch,
-        /// What.
+        /// The proposed change.
         change: Change,
-        /// A voter has passed it on: it goes no further.
+        /// Whether a voter has already forwarded it. It is not forwarded again.
         is_passed_on: bool,
     },
-    /// "What was decided behind this?"
+    /// Requests the committed entries after an epoch.
     Fetch {
-        /// The last change that the asker knows.
+        /// The last epoch that the requester has applied.
         after: Epoch,
     },
-    /// "This."
+    /// Committed entries, in reply to `Fetch`.
     Entries {
-        /// As in the question.
+        /// Echoed from the request.
         after: Epoch,
-        /// The next ones, in order.
+        /// Consecutive log entries.
         entries: Vec<Entry>,
     },
-    /// "All changes up to this one have made this of the cluster."
+    /// A snapshot of the cluster state.
     State {
-        /// Which.
+        /// The last entry included in the snapshot.
         read: EntryId,
-        /// What has changed since the founding.
+        /// The rows that have changed since bootstrap.
         rows: Vec<ClusterRow>,
     },
 }

@@ -1,28 +1,30 @@
-//! The words of [`crate::configuration`].
+//! Messages that bring a lagging replica up to date on a partition's configuration.
 
 use super::kind::kinds;
 use crate::cluster::PartitionConfig;
 use crate::types::id::{Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
 
-/// | message      | from        | to                        | when                                              |
-/// |--------------|-------------|---------------------------|---------------------------------------------------|
-/// | `Newer`      | coordinator | a home that is behind     | the home said that it knows an older epoch        |
-/// | `Configured` | a home      | whoever sent it `Newer`   | what it was sent, or something newer, is durable  |
+/// A message about the configuration of one partition.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Newer` | coordinator | lagging replica | the replica reported an older epoch |
+/// | `Configured` | replica | sender of `Newer` | that configuration, or a newer one, is durable |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigurationMessage {
-    /// "This is who keeps that partition now."
+    /// Delivers the current configuration of a partition.
     Newer {
-        /// All that there is to know of it.
+        /// The complete partition configuration.
         config: PartitionConfig,
     },
-    /// "I act under that epoch now: ask me again."
+    /// Confirms that the replica now operates in this epoch, so the request can be retried.
     Configured {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// Which partition of it.
+        /// The partition within the group.
         partition: PartitionId,
-        /// The epoch that it acts under.
+        /// The epoch in which the replica now operates.
         epoch: Epoch,
     },
 }

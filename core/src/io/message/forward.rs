@@ -1,4 +1,4 @@
-//! The words of a write that one node hands to another, which coordinates it in its place.
+//! Messages for forwarding a write to another node, which then coordinates it.
 
 use super::kind::kinds;
 use crate::types::id::{Boot, Incarnation, Key, RequestId};
@@ -7,68 +7,72 @@ use crate::types::time::Duration;
 use crate::types::version::{Content, Summary, Version};
 use serde::{Deserialize, Serialize};
 
-/// | message | from                               | to                 | when                                          |
-/// |---------|------------------------------------|--------------------|-----------------------------------------------|
-/// | `Write` | the node that a client talks to    | a home of the key  | it can name no write now; again until answered |
-/// | `Ended` | that home                          | whoever forwarded  | it knows what became of the write             |
+/// A write forwarding message.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Write` | the client's node | a replica of the key | it cannot assign a dot now; retried until answered |
+/// | `Ended` | that replica | the forwarding node | the outcome of the write is known |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ForwardMessage {
-    /// "Coordinate this for me, once, however often I ask."
+    /// Asks the recipient to coordinate a write, at most once regardless of retries.
     Write {
-        /// Which request of the sender waits for the end.
+        /// The sender's request that is waiting for the outcome.
         request: RequestId,
-        /// Names the write: the request that was the first to forward it.
+        /// The deduplication ID of the write: the first request that forwarded it.
         once: RequestId,
-        /// The life that is asked, and no other: only that one knows whether it has done it already.
+        /// The recipient's expected incarnation. No other may execute the write, because only this one knows whether it
+        /// already has.
         incarnation: Incarnation,
-        /// The boot of that life.
+        /// The expected boot of that incarnation.
         boot: Boot,
-        /// How much time is left.
+        /// The time remaining until the request's deadline.
         within: Duration,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// What to write.
+        /// The content to write.
         content: Content,
-        /// How long its value lasts; for ever if absent.
+        /// The TTL of the value, or `None` if it never expires.
         lasts: Option<Duration>,
-        /// What the writer had seen: the write is above it.
+        /// The writer's causal context, which the write supersedes.
         seen: Summary,
-        /// On which homes it must be durable.
+        /// The replicas on which the write must be durable.
         need: Need,
-        /// Others may stand in for them.
+        /// Whether fallback replicas may be used (sloppy quorum).
         is_sloppy: bool,
     },
-    /// "This became of it."
+    /// Reports the outcome of a forwarded write.
     Ended {
-        /// The request that waits for it.
+        /// The request that is waiting for it.
         request: RequestId,
-        /// What became of it.
+        /// The outcome.
         end: ForwardedEnd,
     },
 }
 
-/// What became of a forwarded write.
+/// The outcome of a forwarded write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ForwardedEnd {
-    /// It is durable on as many homes as were asked for.
+    /// The write is durable on the required number of replicas.
     Stored {
-        /// What was stored.
+        /// A summary of the stored record.
         held: Summary,
-        /// Distinct homes whose answers stand behind this.
+        /// Number of distinct replicas that acknowledged it.
         acks: u8,
-        /// Homes for which others keep it.
+        /// Number of replicas for which a fallback replica holds a hint.
         hints: u8,
     },
-    /// It may have happened, or may yet.
+    /// The outcome is indeterminate: the write may have been applied, or may be later.
     Unknown {
-        /// Its version; absent where that is not known either.
+        /// The write's version, or the absent version if that is unknown too.
         version: Version,
     },
-    /// It did not happen, and will not: whoever forwarded it may do it otherwise.
+    /// The write was not applied and never will be, so the forwarding node may try another way.
     NotDone,
-    /// Nor did this, and nobody else would do it: the key has as many values as it may that nobody has merged.
+    /// The write was not applied, and no other node would apply it: the key has the maximum number of unmerged
+    /// siblings.
     TooManySiblings {
-        /// How many.
+        /// The number of siblings.
         values: u32,
     },
 }

@@ -1,4 +1,4 @@
-//! The words of [`crate::hints`].
+//! Messages of hinted handoff and replica rebuild.
 
 use super::kind::kinds;
 use super::repair::Compared;
@@ -9,91 +9,93 @@ use crate::types::version::Record;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// | message  | from        | to                   | when                                                       |
-/// |----------|-------------|----------------------|------------------------------------------------------------|
-/// | `Keep`   | coordinator | a home that has it   | other homes have not acknowledged a write in time          |
-/// | `Offer`  | that home   | one of those         | it is there again; repeated until answered                 |
-/// | `Grant`  | the other   | whoever offers       | it can take some now                                       |
-/// | `Weigh`  | that home   | the other            | before it brings all that it holds of a partition          |
-/// | `Weighed`| the other   | that home            | it is asked                                                |
-/// | `Bring`  | that home   | the other            | as far as granted                                          |
-/// |          | the other   | homes beside it      | it was asked to hand it on: they have missed it as well    |
-/// | `Moved`  | the other   | whoever brought it   | the homes of the key are others now                        |
-/// | `Taken`  | the other   | whoever brought it   | it is durable there                                        |
-/// | `Done`   | that home   | the other            | nothing is left                                            |
-/// | `Fill`   | a home      | another one          | it has lost its copy; again until it has all               |
-/// | `Filled` | the other   | that home            | all that it held is durable there                          |
+/// A hinted handoff message. The *holder* is a node with hints, and the *target* is the replica that missed the writes.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Keep` | coordinator | a replica with the write | other replicas did not acknowledge the write in time |
+/// | `Offer` | holder | target | the target is reachable again; retried until answered |
+/// | `Grant` | target | holder | the target can accept hints now |
+/// | `Weigh` | holder | target | before the holder sends a whole partition |
+/// | `Weighed` | target | holder | in reply to `Weigh` |
+/// | `Bring` | holder | target | within the granted window |
+/// | | target | replicas in its region | it was asked to forward a write that they also missed |
+/// | `Moved` | target | sender of `Bring` | the key's replica set has changed |
+/// | `Taken` | target | sender of `Bring` | the record is durable on the target |
+/// | `Done` | holder | target | no hints remain |
+/// | `Fill` | a replica | another replica | it has lost its copy; retried until the rebuild is complete |
+/// | `Filled` | the other | the rebuilding replica | everything it held is durable on the rebuilding replica |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HintMessage {
-    /// "You have this key, and these homes have not: see to it that they get it."
+    /// Asks a replica that has the key to store hints for the replicas that may lack it.
     Keep {
-        /// Which key.
+        /// The key.
         key: Key,
-        /// The homes that may lack it.
+        /// The replicas that may have missed the write.
         homes: Vec<NodeId>,
     },
-    /// "I keep writes that you have missed."
+    /// Announces that the sender holds hints for the recipient.
     Offer,
-    /// "Bring them. So much may be on its way at a time."
+    /// Accepts an offer and sets the flow-control window.
     Grant {
-        /// Bytes of keys and values.
+        /// Maximum bytes of keys and values in flight.
         bytes: u32,
     },
-    /// "I am about to bring you all of this partition: what have you got of it?"
+    /// Requests the Merkle leaves of a partition before it is transferred, so that matching leaves can be skipped.
     Weigh {
-        /// Which.
+        /// The partition and its epoch.
         of: Compared,
     },
-    /// "What comes to this."
+    /// The reply to `Weigh`, with the target's Merkle leaves.
     Weighed {
-        /// Which partition.
+        /// The partition and its epoch.
         of: Compared,
-        /// In which of its 256 leaves there is something, a bit for each.
+        /// Bitmap of the non-empty leaves, out of 256.
         leaves: [u64; 4],
-        /// The sum of each of these, in order.
+        /// The hash of each non-empty leaf, in order.
         sums: Vec<u64>,
     },
-    /// "This is what I hold of a key."
+    /// Delivers the sender's current record for a key.
     Bring {
-        /// Counts what this boot of the sender has brought to anybody.
+        /// A sequence number over all records that this boot of the sender has sent to any target.
         number: u64,
-        /// The epoch of the key's partition, as the sender knows it.
+        /// The epoch of the key's partition, as known to the sender.
         epoch: Epoch,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// All that is held of it.
+        /// The complete record.
         record: Record,
-        /// Which way it comes.
+        /// How the record is routed.
         route: Route,
     },
-    /// "I have it, durably."
+    /// Acknowledges that a record is durable.
     Taken {
-        /// That of `Bring`.
+        /// The sequence number from `Bring`.
         number: u64,
     },
-    /// "That was all."
+    /// Announces that no hints remain.
     Done,
-    /// "I have a new copy of this partition, and nothing in it."
+    /// Requests a rebuild: the sender has a new, empty replica of this partition.
     Fill {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// Which partition of it.
+        /// The partition within the group.
         partition: PartitionId,
-        /// The epoch that made the copy.
+        /// The replica's generation: the epoch in which it was created.
         life: Epoch,
     },
-    /// "You have all that I had when you asked."
+    /// Reports that everything the sender held at the time of `Fill` has been delivered.
     Filled {
-        /// As in `Fill`.
+        /// Echoed from `Fill`.
         group: GroupId,
-        /// As in `Fill`.
+        /// Echoed from `Fill`.
         partition: PartitionId,
-        /// As in `Fill`.
+        /// Echoed from `Fill`.
         life: Epoch,
     },
-    /// "Its homes are others now."
+    /// Reports that the partition's replica set has changed.
     Moved {
-        /// All that there is to know of them.
+        /// The complete current configuration of the partition.
         config: PartitionConfig,
     },
 }

@@ -1,54 +1,58 @@
-//! The words of [`crate::identity`].
+//! Messages of the identity handshake and of admission to the cluster.
 
 use super::kind::kinds;
 use crate::types::id::{Boot, Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
 
-/// | message     | from         | to           | when                                                          |
-/// |-------------|--------------|--------------|---------------------------------------------------------------|
-/// | `Introduce` | a new boot   | every member | its boot counter is durable; again until accepted             |
-/// | `Known`     | a member     | the new boot | it accepts that life and boot, and remembers the life durably |
-/// | `Refused`   | a member     | the new boot | it knows better: the speaker must stay out                    |
-/// | `AskIn`     | a joining node | every member | its life is durable; again until a change lets it in        |
-/// | `Stranger`  | a member     | a speaker    | a message came from a boot that was never introduced          |
+/// An identity message.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Introduce` | starting node | every member | its boot counter is durable; retried until accepted |
+/// | `Known` | member | starting node | it accepts the incarnation and boot, and has stored the incarnation durably |
+/// | `Refused` | member | starting node | the identity conflicts with its records, so the node must be fenced |
+/// | `AskIn` | joining node | every member | its incarnation is durable; retried until a committed change admits it |
+/// | `Stranger` | member | sender of a message | the message came from a boot that was never introduced |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityMessage {
-    /// "This is me." The incarnation and boot stand in the message's sender.
+    /// Introduces a new boot. The incarnation and boot are in the message's `Sender`.
     Introduce {
-        /// Drawn at each boot, so that two processes with one identity are told apart.
+        /// A random number chosen at each boot, to distinguish two processes with the same identity.
         nonce: u64,
-        /// By what its disk is known since a boot on it has counted: who stands on a disk that was refused is refused as well.
+        /// Identifies the disk's history since a boot on it last served. A node that starts from a rejected disk is
+        /// therefore rejected too.
         lineage: u64,
-        /// How far its log reached when that lineage began: what was written since, by boots that never counted, makes up for
-        /// nothing. Less than a peer has heard of means lost state.
+        /// The log position at which that lineage began. Later writes by boots that never served do not count. A
+        /// position lower than a peer has seen means that state was lost.
         recovered: LogPosition,
-        /// Hash of the founding record: members and keyspaces must be equal on all nodes.
+        /// Hash of the bootstrap configuration. Its members and keyspaces must be equal on all nodes.
         founding: u64,
     },
-    /// "I accept you."
+    /// Accepts an introduction.
     Known {
-        /// The boot that is accepted.
+        /// The accepted boot.
         boot: Boot,
-        /// The nonce it introduced itself with.
+        /// The nonce of its introduction.
         nonce: u64,
     },
-    /// "I do not, and you must stay out."
+    /// Rejects an introduction. The recipient must fence itself.
     Refused {
-        /// The boot that is refused.
+        /// The rejected boot.
         boot: Boot,
-        /// The nonce it introduced itself with: a refusal of another boot is not for us.
+        /// The nonce of its introduction, so that a rejection of another boot can be ignored.
         nonce: u64,
-        /// Why.
+        /// The reason.
         reason: IdentityRefusal,
     },
-    /// "Let me in." The life that asks stands in the message's sender.
+    /// Requests admission to the cluster. The requesting incarnation is in the message's `Sender`.
     AskIn {
-        /// Hash of the founding record of the cluster that it means.
+        /// Hash of the bootstrap configuration of the cluster to join.
         founding: u64,
     },
-    /// "Who are you?" The message that led here was dropped.
+    /// Reports that the recipient's boot is unknown and must introduce itself. The message that caused this was
+    /// dropped.
     Stranger {
-        /// The boot that spoke.
+        /// The boot that sent the dropped message.
         boot: Boot,
     },
 }
@@ -63,21 +67,21 @@ kinds! {
     20 AskIn "AskIn" Control background,
 }
 
-/// Why a node is not accepted.
+/// The reason a node's introduction is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityRefusal {
-    /// The member is known under another life: this one was founded anew after its disk was lost.
+    /// The member is known under another incarnation: this one was bootstrapped again after its disk was lost.
     OtherIncarnation {
-        /// The life that is known.
+        /// The known incarnation.
         known: Incarnation,
     },
-    /// Two boots claim the same number: the data directory was copied, or an old copy restored.
+    /// Two boots claim the same number: the data directory was copied, or restored from an old backup.
     SeenTwice,
-    /// It recovered less than it had said to be durable: acknowledged state is lost.
+    /// The node recovered less of its log than it had advertised as durable, so acknowledged state is lost.
     StateLost {
-        /// What it had said to be durable.
+        /// The position that it had advertised as durable.
         heard: LogPosition,
     },
-    /// Its members or keyspaces differ from ours.
+    /// The node's bootstrap configuration has different members or keyspaces.
     OtherFounding,
 }

@@ -1,20 +1,22 @@
-//! What a kind of message is called, what number it has in a frame, and how urgent it is.
+//! Message kinds: the name, frame number and priority class of each.
 //!
-//! Each protocol has one table, beside its enum ([`kinds!`]). Everything that must know all kinds follows from the
-//! tables: the numbers in frames, the names in traces, the priority on a connection, and what a filter can name.
+//! Each protocol has one table next to its enum ([`kinds!`]). Everything that must know all kinds is generated from
+//! these tables: the numbers in frames, the names in traces, the priority on a connection, and the names that a filter
+//! accepts.
 
-/// What may overtake a message on its connection.
+/// The priority class of a message on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Keeps the cluster together: goes before all data.
+    /// Cluster control traffic, which is sent before all data.
     Control,
-    /// Serves requests: goes by its size.
+    /// Request traffic, which is prioritized by size.
     Data,
 }
 
-/// The table of one protocol: `number Variant "name" Class`, a line for each variant of its message. A number is never
-/// used again for something else; the name is that of traces, which outlive a renamed variant. What a periodic protocol
-/// sends for ever, whether or not there is anything to do, says `background` after its class.
+/// Defines the kinds of one protocol, with one `number Variant "name" Class` line per message variant.
+///
+/// A number is never reused for another message. The name appears in traces, so it stays the same when a variant is
+/// renamed. A message that a periodic protocol sends even when idle has `background` after its class.
 macro_rules! kinds {
     (
         $(#[$doc:meta])* $kinds:ident of $message:ident
@@ -27,36 +29,37 @@ macro_rules! kinds {
         }
 
         impl $kinds {
-            /// All of them, in the order of the table.
+            /// All kinds, in table order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// The number in a frame.
+            /// Returns the number used in frames.
             pub const fn number(self) -> u8 {
                 self as u8
             }
-            /// The kind of that number.
+            /// Returns the kind with this frame number.
             pub const fn from_number(number: u8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*
                     _ => None,
                 }
             }
-            /// The name in traces.
+            /// Returns the name used in traces.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
-            /// What may overtake it.
+            /// Returns the priority class.
             pub const fn class(self) -> $crate::io::message::Class {
                 match self { $(Self::$variant => $crate::io::message::Class::$class,)* }
             }
-            /// Whether it goes on for ever: a cluster that sends nothing else is at rest.
+            /// Returns whether this kind is sent periodically even when idle. A cluster that sends nothing else is
+            /// quiescent.
             pub const fn is_background(self) -> bool {
                 match self { $(Self::$variant => $crate::io::message::kind::is_background!($($background)?),)* }
             }
         }
 
         impl $message {
-            /// Its kind.
+            /// Returns the message's kind.
             pub const fn kind(&self) -> $kinds {
                 match self { $(Self::$variant { .. } => $kinds::$variant,)* }
             }
@@ -75,32 +78,32 @@ macro_rules! is_background {
 }
 pub(super) use is_background;
 
-/// The protocols that talk: `Protocol(Message, Kinds)`, a line for each.
+/// Defines `Body` and `Kind` over all protocols, with one `Protocol(Message, Kinds)` line per protocol.
 macro_rules! protocols {
     ($($(#[$doc:meta])* $protocol:ident($message:ident, $kinds:ident),)*) => {
-        /// The protocols that talk.
+        /// A message of any protocol.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Body {
             $($(#[$doc])* $protocol($message),)*
         }
 
         impl Body {
-            /// Its kind.
+            /// Returns the message's kind.
             pub const fn kind(&self) -> Kind {
                 match self { $(Self::$protocol(message) => Kind::$protocol(message.kind()),)* }
             }
         }
 
-        /// A kind of message of any protocol.
+        /// A message kind of any protocol.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Kind {
             $($(#[$doc])* $protocol($kinds),)*
         }
 
         impl Kind {
-            /// How many there are.
+            /// The number of kinds.
             pub const COUNT: usize = 0 $(+ $kinds::ALL.len())*;
-            /// Their names; the place of a name is [`Kind::index`].
+            /// The names of all kinds, indexed by [`Kind::index`].
             pub const NAMES: [&'static str; Self::COUNT] = {
                 let mut names = [""; Self::COUNT];
                 let mut at = 0;
@@ -114,7 +117,7 @@ macro_rules! protocols {
                 )*
                 names
             };
-            /// From a number in a frame to the place among all kinds. Two kinds of one number do not compile.
+            /// Maps a frame number to the kind's index. Two kinds with the same number cause a compile error.
             const INDEX: [u8; 256] = {
                 assert!(Self::COUNT < 256);
                 let mut index = [u8::MAX; 256];
@@ -123,7 +126,7 @@ macro_rules! protocols {
                     let mut of_protocol = 0;
                     while of_protocol < $kinds::ALL.len() {
                         let number = $kinds::ALL[of_protocol].number() as usize;
-                        assert!(index[number] == u8::MAX, "each kind has a number of its own");
+                        assert!(index[number] == u8::MAX, "each message kind must have a unique number");
                         index[number] = at;
                         at += 1;
                         of_protocol += 1;
@@ -132,30 +135,31 @@ macro_rules! protocols {
                 index
             };
 
-            /// The number in a frame.
+            /// Returns the number used in frames.
             pub const fn number(self) -> u8 {
                 match self { $(Self::$protocol(kind) => kind.number(),)* }
             }
-            /// The kind of that number.
+            /// Returns the kind with this frame number.
             pub const fn from_number(number: u8) -> Option<Self> {
                 $(if let Some(kind) = $kinds::from_number(number) {
                     return Some(Self::$protocol(kind));
                 })*
                 None
             }
-            /// The name in traces.
+            /// Returns the name used in traces.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$protocol(kind) => kind.name(),)* }
             }
-            /// What may overtake it.
+            /// Returns the priority class.
             pub const fn class(self) -> Class {
                 match self { $(Self::$protocol(kind) => kind.class(),)* }
             }
-            /// Whether it goes on for ever: a cluster that sends nothing else is at rest.
+            /// Returns whether this kind is sent periodically even when idle. A cluster that sends nothing else is
+            /// quiescent.
             pub const fn is_background(self) -> bool {
                 match self { $(Self::$protocol(kind) => kind.is_background(),)* }
             }
-            /// Its place among all kinds, from 0: for tables with a row a kind.
+            /// Returns the zero-based index among all kinds, for tables with one row per kind.
             pub const fn index(self) -> usize {
                 Self::INDEX[self.number() as usize] as usize
             }

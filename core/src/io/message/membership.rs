@@ -1,4 +1,4 @@
-//! The words of [`crate::membership`].
+//! Messages of SWIM failure detection.
 
 use super::kind::kinds;
 use crate::types::id::NodeId;
@@ -6,38 +6,40 @@ use crate::types::member_state::Rumour;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// | message   | from      | to         | when                                                      |
-/// |-----------|-----------|------------|-----------------------------------------------------------|
-/// | `Ping`    | a node    | another    | its turn has come, or somebody asks through this node     |
-/// | `Ack`     | the other | the first  | it was asked; and from there to whoever asked through it  |
-/// | `PingFor` | a node    | some more  | one does not answer                                       |
-/// | `Asking`  | these     | that node  | they will                                                 |
+/// A SWIM message.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Ping` | prober or relay | target | the target is next in the round, or an indirect probe was requested |
+/// | `Ack` | target | sender of `Ping` | in reply to `Ping`; a relay forwards it to the prober |
+/// | `PingFor` | prober | a few relays | the target has not answered |
+/// | `Asking` | relay | prober | the relay is sending the ping |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipMessage {
-    /// "Are you there?"
+    /// Probes the recipient.
     Ping {
-        /// Counts the asker's questions.
+        /// The prober's sequence number.
         number: u64,
-        /// What is said of others, and of the one that is asked.
+        /// Piggybacked rumours about other members and about the recipient.
         rumours: Vec<Rumour>,
     },
-    /// "I am", or "he is".
+    /// Answers a probe, directly or through a relay.
     Ack {
-        /// That of the question.
+        /// The sequence number of the probe.
         number: u64,
-        /// What is said of others.
+        /// Piggybacked rumours.
         rumours: Vec<Rumour>,
     },
-    /// "Ask him for me."
+    /// Requests an indirect probe (SWIM's `ping-req`).
     PingFor {
-        /// Counts the asker's questions.
+        /// The prober's sequence number.
         number: u64,
-        /// Whom.
+        /// The target to probe.
         node: NodeId,
     },
-    /// "I do."
+    /// Confirms that the relay is probing the target.
     Asking {
-        /// That of the question.
+        /// The sequence number of the probe.
         number: u64,
     },
 }

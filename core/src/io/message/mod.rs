@@ -1,10 +1,11 @@
-//! What nodes say to each other: one enum per protocol, below the protocols on purpose.
+//! Messages between nodes, with one enum per protocol. This module is deliberately below the protocols in the import
+//! order.
 //!
-//! Every message carries who sends it (incarnation, boot and how much of its log is durable), the sender's hybrid
-//! clock, and how far it has read the changes of the cluster. How it looks as bytes is the business of [`crate::wire`].
+//! Every message carries the sender's identity (incarnation, boot and durable log position), its hybrid logical clock,
+//! and its applied configuration epoch. The `wire` module defines the byte encoding.
 //!
-//! One more message is a variant, its row in the table below its enum, and what the compiler then asks for: its bytes
-//! in the file of its protocol in [`crate::wire`], and who handles it. One more protocol is a line in [`Body`].
+//! To add a message, add a variant and a row in the table below its enum. The compiler then asks for its encoding in
+//! the protocol's `wire` file and for its handler. To add a protocol, add a line to [`Body`].
 
 mod chain;
 mod config_log;
@@ -35,50 +36,50 @@ use crate::types::version::Hlc;
 use kind::protocols;
 use serde::{Deserialize, Serialize};
 
-/// One message between two nodes.
+/// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// Which life of which boot speaks.
+    /// The sender's incarnation and boot.
     pub sender: Sender,
-    /// The sender's hybrid clock when it spoke.
+    /// The sender's hybrid logical clock at the time of sending.
     pub clock: Hlc,
-    /// How far the sender has read the changes of the cluster.
+    /// The last configuration epoch that the sender has applied.
     pub epoch: Epoch,
-    /// What it says.
+    /// The protocol message.
     pub body: Body,
 }
 
-/// Which life of a node sent a message; the node's number comes with the connection.
+/// The identity of a message's sender. Its node ID is known from the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sender {
-    /// The life.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// How often that life has started.
+    /// The number of times that this incarnation has started.
     pub boot: Boot,
-    /// Up to where its log is durable, as long as it counts; before that it promises nothing. A node that comes back with less
-    /// has lost acknowledged state.
+    /// The sender's durable log position. It is advertised only by a full member, because earlier writes acknowledge
+    /// nothing. A node that returns with a lower position has lost acknowledged state.
     pub position: LogPosition,
 }
 
 protocols! {
-    /// Who is who: see [`IdentityMessage`].
+    /// Node identity and admission: see [`IdentityMessage`].
     Identity(IdentityMessage, IdentityKind),
-    /// Who keeps a partition: see [`ConfigurationMessage`].
+    /// Distribution of partition configurations: see [`ConfigurationMessage`].
     Configuration(ConfigurationMessage, ConfigurationKind),
-    /// A coordinator asks a home.
+    /// A request from a coordinator to a replica.
     Replica(ReplicaRequest, ReplicaKind),
-    /// A home answers a coordinator.
+    /// A reply from a replica to a coordinator.
     ReplicaReply(ReplicaReply, ReplicaReplyKind),
-    /// A node lets another one coordinate: see [`ForwardMessage`].
+    /// Forwarding of a write to another coordinator: see [`ForwardMessage`].
     Forward(ForwardMessage, ForwardKind),
-    /// What a home has missed is kept for it: see [`HintMessage`].
+    /// Hinted handoff and replica rebuild: see [`HintMessage`].
     Hint(HintMessage, HintKind),
-    /// Homes compare what they hold: see [`RepairMessage`].
+    /// Anti-entropy: see [`RepairMessage`].
     Repair(RepairMessage, RepairKind),
-    /// Changes of the cluster are decided: see [`ConfigLogMessage`].
+    /// Raft, for the cluster configuration: see [`ConfigLogMessage`].
     ConfigLog(ConfigLogMessage, ConfigLogKind),
-    /// Who is there: see [`MembershipMessage`].
+    /// SWIM failure detection: see [`MembershipMessage`].
     Membership(MembershipMessage, MembershipKind),
-    /// Updates go down a chain: see [`ChainMessage`].
+    /// Chain replication: see [`ChainMessage`].
     Chain(ChainMessage, ChainKind),
 }

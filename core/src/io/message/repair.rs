@@ -1,88 +1,90 @@
-//! The words of [`crate::repair`].
+//! Messages of Merkle-based anti-entropy.
 
 use super::kind::kinds;
 use crate::types::id::{Epoch, GroupId, Key, PartitionId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// | message   | from      | to        | when                                                                |
-/// |-----------|-----------|-----------|---------------------------------------------------------------------|
-/// | `Compare` | one home  | another   | its turn has come, again and again                                  |
-/// | `Equal`   | the other | the first | their sums are the same                                             |
-/// | `Roots`   | the other | the first | they are not                                                        |
-/// | `Ask`     | the first | the other | a partition differs                                                 |
-/// | `Leaves`  | the other | the first | it is asked                                                         |
-/// | `List`    | the first | the other | some leaves differ for longer than a write takes                    |
-/// | `Listed`  | the other | the first | it has compared the keys, and whoever lacks something will be brought it |
+/// An anti-entropy message. The *initiator* is the replica that starts the comparison.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Compare` | initiator | peer | periodically, when the peer is next in turn |
+/// | `Equal` | peer | initiator | the hashes match |
+/// | `Roots` | peer | initiator | the hashes differ |
+/// | `Ask` | initiator | peer | a partition's roots differ |
+/// | `Leaves` | peer | initiator | in reply to `Ask` |
+/// | `List` | initiator | peer | some leaves have differed for longer than a write takes |
+/// | `Listed` | peer | initiator | the keys are compared, and hints will repair the differences |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairMessage {
-    /// "All that we both keep comes to this with me."
+    /// Starts a comparison of all partitions that both nodes replicate.
     Compare {
-        /// The partitions that both are homes of, as 16 sums: each of every sixteenth.
+        /// The roots of the shared partitions, combined into 16 bucket hashes by partition number modulo 16.
         sums: Vec<u64>,
     },
-    /// "With me too."
+    /// Reports that all bucket hashes match.
     Equal,
-    /// "Not with me: these are my sums."
+    /// Reports a mismatch, with the sender's Merkle roots.
     Roots {
-        /// One for each partition that both are homes of, where a sum of the question differed.
+        /// The root of each shared partition in a bucket that differs.
         roots: Vec<Root>,
-        /// Whether this node can tell of all partitions that both are homes of: one that has just started cannot.
+        /// Whether the sender has hashes for all shared partitions. A node that has just started does not.
         is_whole: bool,
     },
-    /// "Tell me more of this partition."
+    /// Requests the leaves of a partition that differ.
     Ask {
-        /// Which.
+        /// The partition and its epoch.
         of: Compared,
-        /// Its 256 leaves as 16 sums: each of 16 in a row, a *branch*.
+        /// The hashes of the partition's 16 *branches*, each of which covers 16 consecutive leaves of the 256.
         sums: Vec<u64>,
     },
-    /// "Here its leaves differ."
+    /// The leaves of the branches that differ.
     Leaves {
-        /// Which partition.
+        /// The partition and its epoch.
         of: Compared,
-        /// Which branches, a bit for each.
+        /// Bitmap of the branches that differ.
         branches: u16,
-        /// The sums of their leaves, in order.
+        /// The leaf hashes of those branches, in order.
         sums: Vec<u64>,
     },
-    /// "This is what I hold of some leaves, from one key to another."
+    /// Lists the sender's keys in some leaves, within a key range.
     List {
-        /// Which partition.
+        /// The partition and its epoch.
         of: Compared,
-        /// Which leaves, a bit for each.
+        /// Bitmap of the listed leaves.
         leaves: [u64; 4],
-        /// All keys behind this one; absent at the beginning.
+        /// The exclusive start of the range, or `None` for the first page.
         after: Option<Key>,
-        /// Up to this one; absent at the end.
+        /// The inclusive end of the range, or `None` for the last page.
         until: Option<Key>,
-        /// Each key with its number.
+        /// Each key with the hash of its record.
         keys: Vec<(Key, u64)>,
     },
-    /// "I have compared them."
+    /// Acknowledges that the listed keys have been compared.
     Listed {
-        /// Which partition.
+        /// The partition and its epoch.
         of: Compared,
     },
 }
 
-/// A partition under an epoch: only under the same one two homes compare it.
+/// A partition in one epoch. Two replicas compare it only if their epochs are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Compared {
-    /// Which group.
+    /// The group.
     pub group: GroupId,
-    /// Which partition of it.
+    /// The partition within the group.
     pub partition: PartitionId,
-    /// Its epoch.
+    /// The partition's epoch.
     pub epoch: Epoch,
 }
 
-/// What a home holds of a partition, in one number.
+/// The Merkle root of a replica's copy of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Root {
-    /// Which partition.
+    /// The partition and its epoch.
     pub of: Compared,
-    /// Its sum.
+    /// The root hash.
     pub sum: u64,
 }
 

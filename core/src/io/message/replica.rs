@@ -1,4 +1,4 @@
-//! The words between a coordinator and the homes of a key.
+//! Messages between a coordinator and the replicas of a key.
 
 use super::kind::kinds;
 use crate::cluster::PartitionConfig;
@@ -8,40 +8,44 @@ use crate::types::version::{Record, Summary};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// | message | from        | to        | when                                                                   |
-/// |---------|-------------|-----------|------------------------------------------------------------------------|
-/// | `Query` | coordinator | each home | a read begins, or a register write looks for the highest tag           |
-/// | `Store` | coordinator | each home | a write has its version; a read writes back what some home has not got |
+/// A request from a coordinator to a replica.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Query` | coordinator | each replica | a read begins, or a register write queries the highest tag |
+/// | `Store` | coordinator | each replica | a write has its version, or a read writes back to a stale replica |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRequest {
-    /// "What do you hold?"
+    /// Reads the replica's record for a key.
     Query {
-        /// Whose question.
+        /// The request phase that this belongs to.
         round: Round,
-        /// How much time is left: an answer that comes later is not waited for.
+        /// The time remaining until the request's deadline. A later reply is not awaited.
         within: Duration,
-        /// Of which key.
+        /// The key.
         key: Key,
-        /// How much of it.
+        /// Whether to return the whole record or only its summary.
         wanted: Wanted,
-        /// Of what is kept for homes, by somebody who is none.
+        /// Whether the recipient is a fallback replica, which must read from the hints that it holds.
         of_hints: bool,
     },
-    /// "Merge this, and tell me when it is durable."
+    /// Merges a record into the replica, which replies once it is durable.
     Store {
-        /// Whose write.
+        /// The request phase that this belongs to.
         round: Round,
-        /// How much time is left. The write is carried out all the same: it may be on other homes already.
+        /// The time remaining until the request's deadline. The write is applied even after it, because other replicas
+        /// may already have it.
         within: Duration,
-        /// Which key.
+        /// The key.
         key: Key,
-        /// What to merge.
+        /// The record to merge.
         record: Record,
-        /// Whether the record's stamp is to be judged against the home's wall.
+        /// Whether the record's timestamp must be checked against the replica's wall clock.
         stamp: StampRule,
-        /// Empty where a home is asked. Whoever is none keeps it until these have it.
+        /// Empty if the recipient is a replica. Otherwise the recipient is a fallback replica, and holds the record as
+        /// a hint until these replicas have it.
         keep_for: Vec<NodeId>,
-        /// Which way it comes.
+        /// How the record is routed.
         route: Route,
     },
 }
@@ -53,32 +57,32 @@ kinds! {
     33 Store "Store" Data,
 }
 
-/// Which phase of which request a message belongs to, and under which epoch that phase was begun. An answer counts only
-/// for exactly the round that it answers.
+/// Identifies one phase of a request and the epoch in which that phase began. A reply counts only for exactly the round
+/// that it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
-    /// Whose request.
+    /// The request that this belongs to.
     pub request: RequestId,
-    /// Which phase of it, counted from 1; 0 asks for no answer.
+    /// The phase, counted from 1. Phase 0 means that no reply is wanted.
     pub phase: u32,
-    /// The epoch of the key's partition under which it was decided whom to ask and how many are enough.
+    /// The partition epoch in which the replica set and quorum size were determined.
     pub epoch: Epoch,
 }
 
 impl ReplicaRequest {
-    /// Whose it is.
+    /// Returns the round that the request belongs to.
     pub fn round(&self) -> Round {
         let (Self::Query { round, .. } | Self::Store { round, .. }) = self;
         *round
     }
 
-    /// Which key it is about.
+    /// Returns the key.
     pub fn key(&self) -> &Key {
         let (Self::Query { key, .. } | Self::Store { key, .. }) = self;
         key
     }
 
-    /// The same for somebody who stands in for homes; these lack what is to be stored.
+    /// Adapts the request for a fallback replica. `missing` are the replicas for which a write must be held as a hint.
     pub fn ask_of_hints(&mut self, missing: impl Iterator<Item = NodeId>) {
         match self {
             Self::Query { of_hints, .. } => *of_hints = true,
@@ -86,7 +90,7 @@ impl ReplicaRequest {
         }
     }
 
-    /// Whether somebody is asked who stands in for homes.
+    /// Returns whether the request is addressed to a fallback replica.
     pub fn is_hint(&self) -> bool {
         match self {
             Self::Query { of_hints, .. } => *of_hints,
@@ -94,7 +98,7 @@ impl ReplicaRequest {
         }
     }
 
-    /// How much time is left.
+    /// Returns the time remaining until the request's deadline.
     pub fn within(&self) -> Duration {
         let (Self::Query { within, .. } | Self::Store { within, .. }) = self;
         *within
@@ -102,72 +106,75 @@ impl ReplicaRequest {
 }
 
 impl ReplicaReply {
-    /// What it answers.
+    /// Returns the round that this reply answers.
     pub fn round(&self) -> Round {
         let (Self::Found { round, .. } | Self::Stored { round, .. } | Self::Refused { round, .. }) = self;
         *round
     }
 }
 
-/// Which way a record comes to a home: into each other region it goes once, however many homes are there.
+/// How a record reaches a replica. It is sent to each remote region only once, however many replicas are there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Route {
-    /// From its coordinator, or from whoever has kept it for the home.
+    /// Directly from the coordinator or from a hint holder.
     #[default]
     Direct,
-    /// From there, and on to these homes.
+    /// Directly, and the recipient must forward it to these replicas.
     HandOn(Vec<NodeId>),
-    /// By way of another home. The answer goes to whoever sent it there.
+    /// Forwarded by another replica. The reply goes to the original sender.
     HandedOn {
-        /// Who that is.
+        /// The original sender.
         coordinator: NodeId,
     },
 }
 
-/// How much of a record a query asks for.
+/// How much of a record a query returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wanted {
-    /// With its values.
+    /// The whole record, with its values.
     Record,
-    /// What it has seen, without the values.
+    /// Only the version summary, without the values.
     Summary,
 }
 
-/// Whether a home judges a version's stamp against its own wall.
+/// Whether a replica checks a version's timestamp against its own wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StampRule {
-    /// A new last-writer-wins write: a stamp from the far future is refused for good.
+    /// A new last-writer-wins write. A timestamp too far in the future is rejected.
     Fresh,
-    /// A version that exists already, the successor of one that a quorum reported, or a register tag: always passes.
+    /// A version that already exists, the successor of one that a quorum reported, or a register tag. It is always
+    /// accepted.
     Existing,
 }
 
-/// | message   | from   | to          | when                                                  |
-/// |-----------|--------|-------------|-------------------------------------------------------|
-/// | `Found`   | a home | coordinator | it has read what is durable                           |
-/// | `Stored`  | a home | coordinator | what was sent, and perhaps more, is durable there     |
-/// | `Refused` | a home | coordinator | it will not, or cannot                                |
+/// A reply from a replica to a coordinator.
+///
+/// | message | from | to | when |
+/// |---|---|---|---|
+/// | `Found` | replica | coordinator | it has read its durable record |
+/// | `Stored` | replica | coordinator | the record sent, possibly merged with more, is durable |
+/// | `Refused` | replica | coordinator | it rejects the request or cannot execute it |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaReply {
-    /// "This is what I hold, durably."
+    /// The replica's durable state for the key.
     Found {
-        /// Whose question.
+        /// The request phase that this belongs to.
         round: Round,
-        /// What was found.
+        /// The record or its summary.
         found: Found,
     },
-    /// "I have it, durably."
+    /// Acknowledges that the record is durable.
     Stored {
-        /// Whose write.
+        /// The request phase that this belongs to.
         round: Round,
-        /// What the home holds now: it covers what was sent.
+        /// A summary of the replica's record after the merge. It covers the record that was sent.
         held: Summary,
     },
-    /// "No."
+    /// Rejects the request.
     Refused {
-        /// Whose request.
+        /// The request that this belongs to.
         round: Round,
-        /// Why.
+        /// The reason.
         refusal: ReplicaRefusal,
     },
 }
@@ -180,17 +187,17 @@ kinds! {
     50 Refused "Refusal" Data,
 }
 
-/// What a home holds of a key.
+/// A replica's state for a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Found {
-    /// What it has seen; [`Summary::ABSENT`] where there is nothing.
+    /// The version summary, or [`Summary::ABSENT`] if the key does not exist.
     Summary(Summary),
-    /// All of it, when that was asked for and there is something.
+    /// The whole record, if it was requested and exists.
     Record(Record),
 }
 
 impl Found {
-    /// What the home has seen.
+    /// Returns the version summary.
     pub fn summary(&self) -> Summary {
         match self {
             Self::Summary(summary) => summary.clone(),
@@ -199,29 +206,29 @@ impl Found {
     }
 }
 
-/// Why a home says no.
+/// The reason a replica rejects a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRefusal {
-    /// The stamp runs too far ahead of this home's wall. Not for good: a copy of the same message that arrives late
-    /// enough would pass, so a coordinator must not call the write failed because of this.
+    /// The timestamp is too far ahead of the replica's wall clock. This is not final: a duplicate of the message that
+    /// arrives late enough would be accepted, so the coordinator must not report the write as failed.
     ClockAhead {
-        /// How far ahead, in microseconds.
+        /// How far ahead the timestamp is, in microseconds.
         by_micros: u64,
     },
-    /// Decided under an older epoch than that which the home acts under. The coordinator begins the phase anew.
+    /// The request's epoch is older than the replica's. The coordinator restarts the phase.
     StaleEpoch {
-        /// Who keeps the partition now.
+        /// The current partition configuration.
         config: PartitionConfig,
     },
-    /// Decided under a newer epoch than that which the home acts under. It must be told, and asked again.
+    /// The request's epoch is newer than the replica's. The coordinator must send it the configuration and retry.
     Behind {
-        /// The home's epoch.
+        /// The replica's epoch.
         current: Epoch,
     },
-    /// The home is no home of this key, or the key belongs to no keyspace of its.
+    /// The node is not a replica of this key, or the key belongs to none of its keyspaces.
     NotAHome,
-    /// The home's disk is full. It may take the write later.
+    /// The replica's disk is full. It may accept the write later.
     DiskFull,
-    /// The home's storage failed, or found damage.
+    /// The replica's storage failed or detected corruption.
     StorageFailed,
 }

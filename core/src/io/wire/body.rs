@@ -1,4 +1,4 @@
-//! Which protocol's file knows a message: one line a protocol, in both directions.
+//! Dispatches each message to its protocol's encoder or decoder.
 
 use super::error::FrameError;
 use super::fields::{Outgoing, Payload};
@@ -7,7 +7,7 @@ use super::{chain, config_log, configuration, forward, hint, identity, membershi
 use crate::io::message::{Body, Kind, Message};
 use crate::types::id::ClusterId;
 
-/// A message as frames of one stream.
+/// Encodes a message as the frames of one stream.
 pub(super) fn seal(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
     let outgoing = Outgoing::of(cluster, stream, message);
     match &message.body {
@@ -24,11 +24,11 @@ pub(super) fn seal(cluster: ClusterId, stream: u32, message: &Message) -> Encode
     }
 }
 
-/// The message that a payload holds. Key and value are slices of it.
+/// Decodes the message in a payload. Keys and values are slices of the payload.
 ///
 /// # Errors
-/// `Malformed` names the first field that holds what no peer of ours writes; `UnexpectedKind` for a hello, which the
-/// runtime takes from a connection before it makes a decoder for the rest, and for a heartbeat, which is no message.
+/// Returns `Malformed` with the first invalid field. Returns `UnexpectedKind` for a hello, which the runtime consumes
+/// before it creates a decoder, and for a heartbeat, which is not a message.
 pub(super) fn open(kind: FrameKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         FrameKind::Hello | FrameKind::Heartbeat => Err(FrameError::UnexpectedKind { theirs: kind.number() }),

@@ -1,4 +1,4 @@
-//! The words of [`crate::message::ChainMessage`] as bytes: behind the meta they stand as they would on a disk.
+//! Wire codec for [`ChainMessage`]. The message follows the meta in its on-disk encoding.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, malformed, message_from, page, page_from};
@@ -24,7 +24,7 @@ pub(super) fn open(kind: ChainKind, payload: Payload) -> Result<Message, FrameEr
     message_from(head, Body::Chain(message))
 }
 
-/// What no peer of ours writes would be kept on every disk of the chain.
+/// Validates an update from a peer. An invalid one would otherwise be stored on every node of the chain.
 fn judge(update: &Update) -> Result<(), FrameError> {
     if Hlc::from_ticks(update.place()).is_none() || update.place() == 0 {
         return Err(malformed("update.version", Fault::OutOfRange));
@@ -35,7 +35,7 @@ fn judge(update: &Update) -> Result<(), FrameError> {
     Ok(())
 }
 
-/// As prost reads and writes it; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use prost::Message;

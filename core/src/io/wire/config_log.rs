@@ -1,5 +1,5 @@
-//! The words of [`crate::message::ConfigLogMessage`] as bytes. Changes and what they have made of the cluster stand behind the
-//! meta as they stand on disks.
+//! Wire codec for the Raft messages in [`ConfigLogMessage`]. Log entries and snapshots follow the meta in their on-disk
+//! encoding.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, malformed, message_from, page, page_from};
@@ -78,19 +78,19 @@ pub(super) fn open(kind: ConfigLogKind, payload: Payload) -> Result<Message, Fra
     message_from(head, Body::ConfigLog(message))
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use prost::Message;
 
-    /// All of them: each has some of these fields.
+    /// The fields of all Raft messages. Each message uses a subset.
     #[derive(Clone, Copy, PartialEq, Message)]
     pub(super) struct Log {
         #[prost(message, optional, tag = "1")]
         pub(super) head: Option<Head>,
         #[prost(uint64, tag = "2")]
         pub(super) term: u64,
-        /// Of the entry that is named, or the election that was asked about.
+        /// The term of the referenced entry or, in a vote, the term of the request.
         #[prost(uint64, tag = "3")]
         pub(super) entry_term: u64,
         #[prost(uint64, tag = "4")]
@@ -101,7 +101,7 @@ mod meta {
         pub(super) is_trial: bool,
         #[prost(bool, tag = "7")]
         pub(super) is_yes: bool,
-        /// In microseconds of its clock.
+        /// The send time in microseconds on the leader's clock.
         #[prost(uint64, tag = "8")]
         pub(super) sent: u64,
         #[prost(fixed64, tag = "9")]

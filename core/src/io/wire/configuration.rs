@@ -1,4 +1,4 @@
-//! The words of [`crate::message::ConfigurationMessage`] as bytes, and a partition's configuration wherever it travels.
+//! Wire codec for [`ConfigurationMessage`], and for partition configurations in any message.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, malformed, message_from};
@@ -55,13 +55,13 @@ pub(super) fn partition_meta(config: &PartitionConfig) -> Partition {
     }
 }
 
-/// What a peer tells of a partition; whether it can be one of this cluster's is not judged here.
+/// Decodes a peer's partition configuration. Does not check that it is valid for this cluster.
 pub(super) fn partition_from(meta: Partition) -> Result<PartitionConfig, FrameError> {
     let (group, partition) = names_from(meta.group, meta.partition)?;
     let homes = |homes: Vec<meta::Home>| {
         let home = |home: meta::Home| Home { node: NodeId(home.node), life: Epoch(home.life), counted: home.counted };
         if homes.len() > usize::from(Founding::RF_LIMIT) {
-            return Err(malformed("config.homes", Fault::OutOfRange));
+            return Err(malformed("config.replicas", Fault::OutOfRange));
         }
         Ok(homes.into_iter().map(home).collect())
     };
@@ -75,7 +75,7 @@ pub(super) fn names_from(group: u32, partition: u32) -> Result<(GroupId, Partiti
     Ok((GroupId(group), PartitionId(partition)))
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use alloc::vec::Vec;
@@ -101,7 +101,7 @@ mod meta {
         pub(in crate::io::wire) epoch: u64,
         #[prost(message, repeated, tag = "4")]
         pub(in crate::io::wire) old: Vec<Home>,
-        /// Empty while the partition does not move.
+        /// Empty unless the partition is being moved.
         #[prost(message, repeated, tag = "5")]
         pub(in crate::io::wire) new: Vec<Home>,
     }

@@ -1,11 +1,11 @@
-//! Frames become messages again.
+//! Reassembles frames into messages.
 //!
-//! A frame that holds its whole message is not copied: key and value are slices of it. The frames of a longer message
-//! are gathered in one buffer that grows with what has come, at most [`Limits::streams_max`] of them at a time, so one peer
-//! never makes us hold more than [`Limits::bytes_max`].
+//! A single-frame message is not copied: its key and value are slices of the frame. The frames of a longer message are
+//! collected in one buffer that grows as data arrives. At most [`Limits::streams_max`] such messages are open at once,
+//! so one peer can never occupy more than [`Limits::bytes_max`] bytes.
 //!
-//! State: one [`Assembly`] per stream that has begun and not ended, and the first error: it is final, since nobody
-//! knows where the next frame would begin.
+//! State: one [`Assembly`] per incomplete stream, and the first error. An error is permanent, because the start of the
+//! next frame is unknown.
 
 use super::body::open;
 use super::error::FrameError;
@@ -19,14 +19,14 @@ use crate::types::id::ClusterId;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// What one peer may make us hold.
+/// Limits on the memory that one peer can occupy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one message. At most and by default [`MESSAGE_BYTES_MAX`].
+    /// Maximum size of one message. Defaults to its upper bound, [`MESSAGE_BYTES_MAX`].
     pub message_bytes_max: usize,
-    /// Messages of more than one frame that may be under way at once. Default 8: a sender that keeps to it can let
-    /// eight long values share a connection fairly, for 8.5 MiB of our memory. Records with several long values take more,
-    /// as much as has been sent of them.
+    /// Maximum number of multi-frame messages in progress at once. Default 8, which lets eight large values share a
+    /// connection fairly for 8.5 MiB of the receiver's memory. Records with several large values take more, in
+    /// proportion to the data received.
     pub streams_max: usize,
 }
 
@@ -37,36 +37,39 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The most bytes that unfinished messages of one peer can take.
+    /// Returns the maximum number of bytes that one peer's incomplete messages can occupy.
     pub fn bytes_max(&self) -> usize {
         self.message_bytes_max * self.streams_max
     }
 }
 
-/// Turns the bytes of one connection, in one direction, into messages.
+/// Decodes one direction of a connection into messages.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     cluster: ClusterId,
     limits: Limits,
     open: Vec<Assembly>,
-    /// The newest one that nobody has taken.
+    /// The newest heartbeat that has not been taken yet.
     heartbeat: Option<Heartbeat>,
     failed: Option<FrameError>,
 }
 
 impl Decoder {
-    /// A decoder for a new connection of a member of `cluster`.
+    /// Creates a decoder for a new connection from a member of `cluster`.
     pub fn new(cluster: ClusterId, limits: Limits) -> Self {
-        assert!(limits.message_bytes_max <= MESSAGE_BYTES_MAX, "the format knows no longer messages");
+        assert!(
+            limits.message_bytes_max <= MESSAGE_BYTES_MAX,
+            "the message size limit exceeds the maximum of the wire format"
+        );
         Self { cluster, limits, open: Vec::new(), heartbeat: None, failed: None }
     }
 
-    /// Takes complete frames from the front of `input` up to the end of a message, and returns it; `None` when more
-    /// bytes are needed. To be called again until it says `None`.
+    /// Consumes complete frames from the front of `input` and returns the next message, or `None` if more bytes are
+    /// needed. Call it repeatedly until it returns `None`.
     ///
     /// # Errors
-    /// [`FrameError`]: the peer, or the way to it, is not sound. The connection must be closed; every further call
-    /// returns the same error, and what was gathered is given up.
+    /// Returns [`FrameError`] if the peer or the network is faulty. The connection must be closed. Buffered data is
+    /// discarded, and every later call returns the same error.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -77,12 +80,12 @@ impl Decoder {
         })
     }
 
-    /// The newest heartbeat that came among the messages, once.
+    /// Takes the newest heartbeat received between messages, if any.
     pub fn take_heartbeat(&mut self) -> Option<Heartbeat> {
         self.heartbeat.take()
     }
 
-    /// Bytes that unfinished messages take now; at most [`Limits::bytes_max`].
+    /// Returns the bytes that incomplete messages occupy, at most [`Limits::bytes_max`].
     pub fn held_bytes(&self) -> usize {
         self.open.iter().map(|assembly| assembly.buffer.capacity()).sum()
     }
@@ -126,7 +129,7 @@ impl Decoder {
     }
 }
 
-/// A message of which some frames have come.
+/// A partially received message.
 #[derive(Clone, Debug)]
 struct Assembly {
     stream: u32,
@@ -137,20 +140,24 @@ struct Assembly {
 }
 
 impl Assembly {
+    /// Starts a message from its first frame.
+    ///
     /// # Errors
-    /// `BrokenStream` when the first frame that is seen is not the first of its message.
+    /// Returns `BrokenStream` if the frame is not the first of its message.
     fn begin(header: &Header, kind: FrameKind) -> Result<Self, FrameError> {
         let Header { stream, message_bytes, meta_bytes, offset, .. } = *header;
         if offset != 0 {
             return Err(FrameError::BrokenStream { stream });
         }
-        // Beyond a long value nobody is believed before he has sent it.
+        // Trust the declared length only up to one maximum-size value. Beyond that, grow the buffer as data arrives.
         let room = (message_bytes as usize).min(Config::VALUE_BYTES_LIMIT + META_BYTES_MAX);
         Ok(Self { stream, kind, message_bytes, meta_bytes, buffer: BytesMut::with_capacity(room) })
     }
 
+    /// Appends the payload of the next frame.
+    ///
     /// # Errors
-    /// `BrokenStream` when the frame is not the next one of this message.
+    /// Returns `BrokenStream` if the frame is not the next one of this message.
     fn append(&mut self, header: &Header, kind: FrameKind, payload: &[u8]) -> Result<(), FrameError> {
         let continues = self.kind == kind
             && self.stream == header.stream
@@ -165,16 +172,16 @@ impl Assembly {
     }
 
     fn end(self) -> Result<Message, FrameError> {
-        assert_eq!(self.buffer.len(), self.message_bytes as usize, "offsets leave no gap");
+        assert_eq!(self.buffer.len(), self.message_bytes as usize, "contiguous frames add up to the message length");
         open(self.kind, Payload { meta_bytes: self.meta_bytes, bytes: self.buffer.freeze() })
     }
 }
 
-/// The message that `bytes` holds, all its frames one behind the other and nothing else. For hosts that carry whole
-/// messages; a message of one frame is not copied.
+/// Decodes `bytes`, which must contain exactly the frames of one message. For hosts that deliver whole messages. A
+/// single-frame message is not copied.
 ///
 /// # Errors
-/// [`FrameError`], as from [`Decoder::next`]; `Truncated` and `Trailing` where the length does not fit.
+/// Returns the errors of [`Decoder::next`], and `Truncated` or `Trailing` if the length is wrong.
 pub fn decode_whole(cluster: ClusterId, mut bytes: Bytes) -> Result<Message, FrameError> {
     let mut assembly: Option<Assembly> = None;
     loop {
@@ -202,7 +209,7 @@ pub fn decode_whole(cluster: ClusterId, mut bytes: Bytes) -> Result<Message, Fra
         gathered.append(&header, kind, &bytes[HEADER_BYTES..header.frame_bytes()])?;
         bytes.advance(header.frame_bytes());
         if header.is_last() {
-            return assembly.take().expect("just appended to").end();
+            return assembly.take().expect("a frame was just appended").end();
         }
     }
 }

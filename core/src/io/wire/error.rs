@@ -1,86 +1,86 @@
-//! Everything that can be wrong with bytes that came from a peer.
+//! Errors from decoding a peer's bytes.
 //!
-//! Whatever it is, nothing of the frame was believed, and where the next frame would begin is not known any more: the
-//! connection must be closed. A new one begins with a new decoder.
+//! After any error, no part of the frame has been accepted and the start of the next frame is unknown. The connection
+//! must be closed, and a new connection needs a new decoder.
 
 use crate::types::id::ClusterId;
 use core::fmt;
 
-/// Bytes are not what a peer of this cluster and version writes. The connection must be closed.
+/// The input is not valid for this cluster and version. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// These are not our frames at all: another protocol, or a reader that lost its place.
+    /// The input is not a Quorate frame: it is another protocol, or the reader is out of sync.
     BadMagic {
-        /// The first bytes, as far as they are there, then zeros.
+        /// The first bytes received, padded with zeros.
         theirs: [u8; 4],
     },
-    /// The frame has another version of the header.
+    /// The frame has a different header version.
     Version {
-        /// Which.
+        /// The value in the received frame.
         theirs: u8,
     },
-    /// The frame is well formed, and meant for another cluster.
+    /// The frame is well formed but addressed to another cluster.
     OtherCluster {
-        /// Which.
+        /// The value in the received frame.
         theirs: ClusterId,
     },
-    /// The frame is well formed, and of a kind that this build does not know or that has no place here.
+    /// The frame is well formed, but its kind is unknown to this build or not allowed here.
     UnexpectedKind {
-        /// Its number.
+        /// The kind's number.
         theirs: u8,
     },
-    /// A declared length is above its bound. Nothing was allocated for it.
+    /// A declared length exceeds its limit. Nothing was allocated for it.
     TooLong {
-        /// What was declared, in bytes.
+        /// The declared length in bytes.
         declared: u32,
-        /// What is allowed, in bytes.
+        /// The limit in bytes.
         max: u32,
     },
-    /// The checksum does not fit the frame: it was damaged on its way.
+    /// The checksum does not match: the frame was corrupted in transit.
     Checksum,
-    /// A field of the header or of the message holds what no peer of ours writes.
+    /// A header or message field is invalid.
     Malformed {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The reason it is invalid.
         fault: Fault,
     },
-    /// The frame does not continue its stream: a part is missing, came twice, or belongs to another message.
+    /// The frame does not continue its stream: a part is missing, duplicated or from another message.
     BrokenStream {
-        /// Which stream.
+        /// The stream number.
         stream: u32,
     },
-    /// The peer began more long messages at once than are allowed.
+    /// The peer has too many multi-frame messages in progress.
     TooManyStreams {
-        /// How many are allowed.
+        /// The limit.
         max: u32,
     },
-    /// The bytes end before the message does ([`super::decode_whole`] only).
+    /// The input ends before the message does ([`super::decode_whole`] only).
     Truncated {
-        /// How many bytes are missing at least.
+        /// A lower bound on the number of missing bytes.
         missing: usize,
     },
-    /// There are bytes behind the message ([`super::decode_whole`] only).
+    /// The input continues after the message ([`super::decode_whole`] only).
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
 }
 
-/// What is wrong with a field.
+/// The reason a field is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It must be there, and is not.
+    /// A required field is missing.
     Absent,
-    /// It is there, and must not be.
+    /// The field is present but not allowed.
     Unexpected,
-    /// Its number lies outside its range.
+    /// The value is out of range.
     OutOfRange,
-    /// Its number names nothing that this build knows.
+    /// The enum value is unknown to this build.
     UnknownNumber,
-    /// Its length is not what is allowed, or not what was declared.
+    /// The length is not allowed, or differs from the declared length.
     Length,
-    /// It cannot be read at all.
+    /// The field cannot be decoded.
     Unreadable,
 }
 
@@ -88,26 +88,30 @@ impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BadMagic { theirs } => {
-                write!(f, "not a frame of ours: it begins with \"{}\"", theirs.escape_ascii())
+                write!(f, "not a Quorate frame: it begins with \"{}\"", theirs.escape_ascii())
             }
             Self::Version { theirs: 1 } => write!(
                 f,
-                "the frame has version 1, this build speaks {}: the peer runs release 303aaef, which has no rolling \
-                 upgrade; stop all nodes, then start all of them with the new release",
+                "the frame has version 1, but this build uses version {}: the peer runs release 303aaef, which does \
+                 not support rolling upgrades; stop all nodes, then start all of them with the new release",
                 super::format::VERSION
             ),
             Self::Version { theirs } => {
-                write!(f, "the frame has version {theirs}, this build speaks {}", super::format::VERSION)
+                write!(f, "the frame has version {theirs}, but this build uses version {}", super::format::VERSION)
             }
             Self::OtherCluster { theirs } => write!(f, "the frame belongs to {theirs}, another cluster"),
-            Self::UnexpectedKind { theirs } => write!(f, "a message of kind {theirs} has no place here"),
-            Self::TooLong { declared, max } => write!(f, "{declared} bytes were declared, at most {max} are allowed"),
-            Self::Checksum => f.write_str("the frame was damaged on its way: its checksum does not fit"),
+            Self::UnexpectedKind { theirs } => write!(f, "unexpected message kind {theirs}"),
+            Self::TooLong { declared, max } => {
+                write!(f, "declared length of {declared} bytes exceeds the limit of {max} bytes")
+            }
+            Self::Checksum => f.write_str("checksum mismatch: the frame was corrupted in transit"),
             Self::Malformed { field, fault } => write!(f, "the field `{field}` {fault}"),
-            Self::BrokenStream { stream } => write!(f, "a frame does not continue its stream {stream}"),
-            Self::TooManyStreams { max } => write!(f, "more than {max} long messages were begun at once"),
-            Self::Truncated { missing } => write!(f, "the message is cut short: at least {missing} bytes are missing"),
-            Self::Trailing { bytes } => write!(f, "{bytes} bytes stand behind the end of the message"),
+            Self::BrokenStream { stream } => {
+                write!(f, "a frame of stream {stream} is missing, duplicated or out of order")
+            }
+            Self::TooManyStreams { max } => write!(f, "more than {max} multi-frame messages are in progress at once"),
+            Self::Truncated { missing } => write!(f, "the message is truncated: at least {missing} bytes are missing"),
+            Self::Trailing { bytes } => write!(f, "{bytes} trailing bytes after the end of the message"),
         }
     }
 }
@@ -116,12 +120,12 @@ impl core::error::Error for FrameError {}
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Absent => "is absent",
-            Self::Unexpected => "is there and must not be",
+            Self::Absent => "is missing",
+            Self::Unexpected => "is not allowed here",
             Self::OutOfRange => "is out of range",
-            Self::UnknownNumber => "has a number that names nothing",
-            Self::Length => "has a length that does not fit",
-            Self::Unreadable => "cannot be read",
+            Self::UnknownNumber => "has an unknown enum value",
+            Self::Length => "has an invalid length",
+            Self::Unreadable => "cannot be decoded",
         })
     }
 }

@@ -1,14 +1,15 @@
-//! What the messages of several protocols have in common: their head, versions, contents, and how a field is judged.
+//! Fields shared by the messages of all protocols (head, versions, contents), and their validation.
 //!
-//! Outward nothing can fail: the domain types cannot hold what the format cannot. Inward every field is looked at, and
-//! the first one that holds what no peer of ours writes is named in the error. Whether a well-formed message makes
-//! *sense* (is the epoch right, is this a home of the key) is the protocols' business, not ours.
+//! Encoding cannot fail, because the domain types hold nothing that the format cannot represent. Decoding checks every
+//! field and names the first invalid one in the error. Semantic checks, such as whether the epoch is right or the
+//! receiver is a replica of the key, are left to the protocols.
 //!
-//! Tags are the format: a tag is never used again for something else, and a field that a later version adds gets the
-//! next free one. Stamps, lives and nonces are spread over 64 bits, so they are fixed-width; counters are small for
-//! years, so they are varints. A message inside a message is there or absent; a plain number that is absent reads as 0,
-//! which is why enum numbers begin at 1. Most lives, boots and epochs in a message are those of its head: they are written as
-//! what tells them apart, bit by bit, which is 0 then and takes no bytes.
+//! Protobuf tags are part of the format: a tag is never reused, and a new field gets the next free one. Timestamps,
+//! incarnations and nonces use all 64 bits, so they are fixed-width. Counters stay small for years, so they are
+//! varints. An absent scalar decodes as 0 (unlike a nested message), which is why enum values start at 1.
+//!
+//! Most incarnations, boots and epochs in a message equal those in its head. They are XORed with the head's values, so
+//! they are usually 0 and take no space.
 
 use super::error::{Fault, FrameError};
 use super::frame::{Encoded, FrameKind, cut};
@@ -18,7 +19,7 @@ use crate::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, No
 use crate::types::version::{self, Actor, Content, Dot, Hlc, Record, Stamped, Summary};
 use bytes::Bytes;
 
-/// Tag 1 of every message: who speaks, when, and under which epoch.
+/// Tag 1 of every message: the sender's identity, log position, clock and epoch.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct Head {
     #[prost(fixed64, tag = "1")]
@@ -45,7 +46,7 @@ pub(super) struct Version {
     sequence: u64,
 }
 
-/// A message on its way out: all but what its protocol knows.
+/// The protocol-independent part of a message being encoded.
 pub(super) struct Outgoing {
     cluster: ClusterId,
     stream: u32,
@@ -66,27 +67,27 @@ impl Outgoing {
         Self { cluster, stream, kind: FrameKind::Message(body.kind()), head }
     }
 
-    /// The message as frames.
+    /// Encodes `meta` and `tail` as frames.
     pub(super) fn cut(&self, meta: &impl prost::Message, tail: Bytes) -> Encoded {
         cut(self.cluster, self.stream, self.kind, meta, tail)
     }
 }
 
-/// What came: the meta, and the tail behind it.
+/// The bytes of a received message: the meta, followed by the tail.
 pub(super) struct Payload {
     pub(super) meta_bytes: u32,
     pub(super) bytes: Bytes,
 }
 
 impl Payload {
-    /// The meta of a message, and what stands behind it.
+    /// Decodes the meta and returns it with the tail.
     pub(super) fn read<M: prost::Message + Default>(mut self) -> Result<(M, Bytes), FrameError> {
         let tail = self.bytes.split_off(self.meta_bytes as usize);
         let meta = M::decode(self.bytes).map_err(|_| malformed("meta", Fault::Unreadable))?;
         Ok((meta, tail))
     }
 
-    /// The meta of a message that carries no value.
+    /// Decodes the meta of a message that must not have a tail.
     pub(super) fn read_alone<M: prost::Message + Default>(self) -> Result<M, FrameError> {
         if self.bytes.len() != self.meta_bytes as usize {
             return Err(malformed("value", Fault::Unexpected));
@@ -105,13 +106,13 @@ pub(super) fn message_from(head: Option<Head>, body: Body) -> Result<Message, Fr
     Ok(Message { sender, clock: hlc_from(clock, "head.clock")?, epoch: Epoch(epoch), body })
 }
 
-/// The variant of an enum that must be there.
+/// Decodes a required enum field.
 pub(super) fn number<T: TryFrom<i32>>(number: Option<i32>, field: &'static str) -> Result<T, FrameError> {
     let number = number.ok_or(malformed(field, Fault::Absent))?;
     T::try_from(number).map_err(|_| malformed(field, Fault::UnknownNumber))
 }
 
-/// A number that belongs to one reason: there with that reason, absent (and 0) with every other.
+/// Decodes a field that must be present exactly if `is_expected`. Returns 0 if it is correctly absent.
 pub(super) fn detail(number: Option<u64>, belongs: bool, field: &'static str) -> Result<u64, FrameError> {
     match (number, belongs) {
         (Some(number), true) => Ok(number),
@@ -147,11 +148,11 @@ pub(super) fn version_from(
     Ok(version::Version { hlc: hlc_from(hlc, hlc_field)?, dot: Dot { actor, sequence } })
 }
 
-/// Length of the tail, whether it is a tombstone, and the tail.
+/// Returns the value's length, whether the content is a tombstone, and the tail.
 pub(super) fn content_meta(content: Option<&Content>) -> (Option<u32>, bool, Bytes) {
     match content {
         Some(Content::Value(value)) => {
-            (Some(u32::try_from(value.len()).expect("values are bounded")), false, value.clone())
+            (Some(u32::try_from(value.len()).expect("value lengths are bounded")), false, value.clone())
         }
         Some(Content::Tombstone) => (None, true, Bytes::new()),
         None => (None, false, Bytes::new()),
@@ -176,12 +177,12 @@ pub(super) fn content_from(
     }
 }
 
-/// Plain data behind a meta, as it stands on disks.
+/// Encodes a tail with postcard, as on disk.
 pub(super) fn page(what: &impl serde::Serialize) -> Bytes {
     crate::types::codec::encode(what)
 }
 
-/// What [`page`] wrote.
+/// Decodes a tail written by [`page`].
 pub(super) fn page_from<T: serde::de::DeserializeOwned>(page: &[u8], field: &'static str) -> Result<T, FrameError> {
     match postcard::take_from_bytes(page) {
         Ok((read, [])) => Ok(read),
@@ -189,13 +190,13 @@ pub(super) fn page_from<T: serde::de::DeserializeOwned>(page: &[u8], field: &'st
     }
 }
 
-/// How a record travels: its newest version in the meta, and behind the meta its value, or all of it.
+/// The wire form of a record: its newest version in the meta, and either its value or the whole record in the tail.
 pub(super) struct Travelling {
     pub(super) version: version::Version,
-    /// Length of the value; absent where there is none, and where the record stands behind the meta as a whole.
+    /// Length of the value. `None` if there is no value, or if the tail is the whole record.
     pub(super) value_bytes: Option<u32>,
     pub(super) tombstone: bool,
-    /// It stands there as a whole, as it does on disks.
+    /// The tail is the whole record in its on-disk encoding.
     pub(super) whole: bool,
     pub(super) tail: Bytes,
 }
@@ -214,7 +215,7 @@ impl Travelling {
         }
     }
 
-    /// The record that came, if one did.
+    /// Decodes the record, if the message has one.
     pub(super) fn record(self) -> Result<Option<Record>, FrameError> {
         let Self { version, value_bytes, tombstone, whole, tail } = self;
         if !whole {
@@ -225,7 +226,7 @@ impl Travelling {
             return Err(malformed("whole", Fault::Unexpected));
         }
         match Record::decode(tail) {
-            // One that could have come without is not written so by us.
+            // A record without an expiry or siblings is never sent in the whole-record form.
             Some(Record::Stamped(Stamped { expiry: None, .. })) | None => Err(malformed("record", Fault::Unreadable)),
             Some(record) if record.summary().newest() == version => Ok(Some(record)),
             Some(_) => Err(malformed("record", Fault::Unreadable)),
@@ -233,7 +234,7 @@ impl Travelling {
     }
 }
 
-/// What was seen of a key, from its newest version and, where there are any, its events.
+/// Decodes a summary from its newest version and its event set, if any.
 pub(super) fn summary_from(version: version::Version, events: Bytes) -> Result<Summary, FrameError> {
     Summary::from_parts(version, events).ok_or(malformed("events", Fault::Unreadable))
 }

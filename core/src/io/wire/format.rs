@@ -1,18 +1,19 @@
-//! The numbers of the format: nothing here is ever changed without a new [`VERSION`].
+//! Constants of the wire format. Changing any of them requires a new [`VERSION`].
 
 use crate::types::config::Config;
 
-/// No frame is longer, header included: what a control message waits for at most.
+/// Maximum frame size, including the header. This bounds how long a control message waits behind other data.
 pub const FRAME_BYTES_MAX: usize = 64 << 10;
-/// No message is longer, meta and tail together: a record and a meta that fits one frame. All but those of keys with several
-/// long values have at most one value of 1 MiB.
+/// Maximum message size: a record plus a meta that fits in one frame. Only messages for keys with several large
+/// siblings carry more than one 1 MiB value.
 pub const MESSAGE_BYTES_MAX: usize = Config::RECORD_BYTES_LIMIT + META_BYTES_MAX;
 
 pub(super) const HEADER_BYTES: usize = 40;
 pub(super) const PAYLOAD_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES;
-/// The meta fits the first frame, so its longest field, a key of 4 KiB, has ample room.
+/// Maximum meta size. The meta must fit in the first frame, which leaves ample space for its longest field, a 4 KiB
+/// key.
 pub(super) const META_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
 
 pub(super) const MAGIC: [u8; 4] = *b"QRTm";
-/// Of the header.
+/// The version of the frame header.
 pub(super) const VERSION: u8 = 3;

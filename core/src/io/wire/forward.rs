@@ -1,4 +1,4 @@
-//! The words of [`crate::message::ForwardMessage`] as bytes.
+//! Wire codec for [`ForwardMessage`].
 
 use super::error::{Fault, FrameError};
 use super::fields::{
@@ -107,14 +107,16 @@ fn write_from(meta: meta::Write, tail: Bytes) -> Result<ForwardMessage, FrameErr
     })
 }
 
-/// What levels by regions are as numbers: their place in [`Regional::ALL`], counted from here.
+/// Offset of the regional consistency levels in the encoding of `need`. A level is this plus its index in
+/// [`Regional::ALL`].
 const REGIONAL: u32 = 0x100;
 
 fn need_meta(need: Need) -> u32 {
     match need {
         Need::Homes(homes) => homes.into(),
         Need::Regional(level) => {
-            REGIONAL + Regional::ALL.iter().position(|one| *one == level).expect("all are there") as u32
+            REGIONAL
+                + Regional::ALL.iter().position(|one| *one == level).expect("Regional::ALL lists every level") as u32
         }
     }
 }
@@ -147,7 +149,7 @@ fn request_from(head: Option<Head>, meta: Option<meta::Request>, field: &'static
     Ok(RequestId { incarnation: Incarnation(incarnation), boot: Boot(boot), counter, slot })
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::{Head, Version};
     use bytes::Bytes;
@@ -183,17 +185,17 @@ mod meta {
         pub(super) within: u64,
         #[prost(bytes = "bytes", tag = "7")]
         pub(super) key: Bytes,
-        /// Length of the tail. Absent when the content is a tombstone.
+        /// Length of the tail. Absent for a tombstone.
         #[prost(uint32, optional, tag = "8")]
         pub(super) value_bytes: Option<u32>,
         #[prost(bool, tag = "9")]
         pub(super) tombstone: bool,
         #[prost(message, optional, tag = "10")]
         pub(super) seen: Option<Version>,
-        /// So many homes, or beyond [`super::REGIONAL`] a level that counts by regions.
+        /// The number of replicas required or, from [`super::REGIONAL`] upward, a regional consistency level.
         #[prost(uint32, tag = "11")]
         pub(super) need: u32,
-        /// What the writer has seen of a key of siblings.
+        /// The event set of the client's causal context, for a key with siblings.
         #[prost(bytes = "bytes", tag = "12")]
         pub(super) events: Bytes,
         #[prost(bool, tag = "13")]
@@ -211,12 +213,12 @@ mod meta {
         pub(super) request: Option<Request>,
         #[prost(enumeration = "End", optional, tag = "3")]
         pub(super) end: Option<i32>,
-        /// Absent's where there is none.
+        /// `Version::ABSENT` if the outcome has no version.
         #[prost(message, optional, tag = "4")]
         pub(super) version: Option<Version>,
         #[prost(uint32, tag = "5")]
         pub(super) acks: u32,
-        /// As in `Write`.
+        /// The event set, as in `Write`.
         #[prost(bytes = "bytes", tag = "6")]
         pub(super) events: Bytes,
         #[prost(uint32, tag = "7")]

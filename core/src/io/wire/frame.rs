@@ -1,24 +1,24 @@
-//! The frame: a header of 40 bytes and up to 64 KiB less 40 of payload.
+//! Framing: a 40-byte header followed by a payload, at most 64 KiB in total.
 //!
-//! All numbers are little-endian:
+//! All integers are little-endian:
 //!
-//! | offset | bytes | field         | meaning                                                                      |
-//! |--------|-------|---------------|------------------------------------------------------------------------------|
-//! | 0      | 4     | magic         | `QRTm`                                                                       |
-//! | 4      | 1     | version       | of this header: 3                                                            |
-//! | 5      | 1     | kind          | of the message: which prost struct its meta is                               |
-//! | 6      | 1     | priority      | what may overtake it: 0 control, 1 small, 2 bulk                             |
-//! | 7      | 1     | flags         | bit 0: the last frame of its message; the others are 0                       |
-//! | 8      | 8     | cluster       | whom it is meant for                                                         |
-//! | 16     | 4     | stream        | which message of the connection it is a part of                              |
-//! | 20     | 4     | message bytes | of the whole message: meta and tail                                          |
-//! | 24     | 4     | meta bytes    | where in the message the tail begins                                         |
-//! | 28     | 4     | offset        | where in the message this payload stands                                     |
-//! | 32     | 4     | payload bytes | of this frame                                                                |
-//! | 36     | 4     | checksum      | crc32c of the 36 bytes before and of the payload                             |
+//! | offset | bytes | field | meaning |
+//! |---|---|---|---|
+//! | 0 | 4 | magic | `QRTm` |
+//! | 4 | 1 | version | header version: 3 |
+//! | 5 | 1 | kind | message kind, which selects the protobuf type of the meta |
+//! | 6 | 1 | priority | 0 control, 1 small, 2 bulk |
+//! | 7 | 1 | flags | bit 0: last frame of the message; all other bits are 0 |
+//! | 8 | 8 | cluster | ID of the destination cluster |
+//! | 16 | 4 | stream | identifies the message within the connection |
+//! | 20 | 4 | message bytes | length of the whole message, meta and tail |
+//! | 24 | 4 | meta bytes | length of the meta, which is the offset of the tail |
+//! | 28 | 4 | offset | offset of this payload in the message |
+//! | 32 | 4 | payload bytes | length of this payload |
+//! | 36 | 4 | checksum | crc32c of the preceding 36 bytes and the payload |
 //!
-//! Every frame but the last is full, and the last flag and the payload's length follow from the other fields: a header that
-//! contradicts itself is refused before its payload has arrived.
+//! Every frame except the last is full, so the last-frame flag and the payload length follow from the other fields. An
+//! inconsistent header is rejected before its payload arrives.
 
 use super::error::{Fault, FrameError};
 use super::format::{HEADER_BYTES, MAGIC, META_BYTES_MAX, PAYLOAD_BYTES_MAX, VERSION};
@@ -33,19 +33,20 @@ use crc32c::{crc32c, crc32c_append};
 const FLAG_LAST: u8 = 1;
 const CHECKSUM_AT: usize = 36;
 
-/// Which frames may overtake which: a waiting frame of a lower order goes first.
+/// The send priority of a frame. Queued frames that sort lower are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
-    /// What keeps the cluster together.
+    /// Cluster control messages.
     Control,
-    /// Messages of up to [`Priority::SMALL_BYTES_MAX`] bytes.
+    /// Data messages of up to [`Priority::SMALL_BYTES_MAX`] bytes.
     Small,
-    /// Longer ones.
+    /// Larger data messages.
     Bulk,
 }
 
 impl Priority {
-    /// The longest message that counts as small, in bytes: 131 µs on a link of 1 Gbit/s, about the network's own delay.
+    /// Maximum size of a small message in bytes. It takes 131 µs on a 1 Gbit/s link, which is comparable to the network
+    /// latency.
     pub const SMALL_BYTES_MAX: usize = 16 << 10;
 
     fn of(class: Class, message_bytes: usize) -> Self {
@@ -64,7 +65,7 @@ impl Priority {
     }
 }
 
-/// What a frame is a part of: a message, the hello before all messages, or a heartbeat between them.
+/// The kind of a frame: the initial hello, a heartbeat, or part of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     Hello,
@@ -74,8 +75,8 @@ pub(super) enum FrameKind {
 
 const HELLO: u8 = 1;
 const HEARTBEAT: u8 = 2;
-const _: () = assert!(Kind::from_number(HELLO).is_none(), "no message has the hello's number");
-const _: () = assert!(Kind::from_number(HEARTBEAT).is_none(), "no message has the heartbeat's number");
+const _: () = assert!(Kind::from_number(HELLO).is_none(), "no message kind may use the number of the hello");
+const _: () = assert!(Kind::from_number(HEARTBEAT).is_none(), "no message kind may use the number of the heartbeat");
 
 impl FrameKind {
     fn from_number(number: u8) -> Result<Self, FrameError> {
@@ -101,10 +102,10 @@ impl FrameKind {
     }
 }
 
-/// What a header says, less what follows from the rest of it.
+/// A frame header, without its derived fields.
 ///
-/// One that was read has lengths within their bounds that fit each other; its other fields mean nothing before
-/// [`Header::verify`] has seen the whole frame.
+/// After [`Header::read`], the lengths are within bounds and consistent. The other fields are untrusted until
+/// [`Header::verify`] has checked the whole frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     kind: u8,
@@ -117,7 +118,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Bytes of this frame's payload: as many as fit.
+    /// Returns the length of this frame's payload: the rest of the message, up to the maximum.
     pub(super) fn payload_bytes(&self) -> usize {
         ((self.message_bytes - self.offset) as usize).min(PAYLOAD_BYTES_MAX)
     }
@@ -127,7 +128,7 @@ impl Header {
     pub(super) fn is_last(&self) -> bool {
         self.offset as usize + self.payload_bytes() == self.message_bytes as usize
     }
-    /// Whether this frame holds its whole message.
+    /// Returns whether this frame contains the whole message.
     pub(super) fn is_whole(&self) -> bool {
         self.message_bytes as usize <= PAYLOAD_BYTES_MAX
     }
@@ -149,11 +150,11 @@ impl Header {
         bytes
     }
 
-    /// Reads the header at the front of `input`; `None` when more bytes are needed to tell. Another protocol is
-    /// recognised by its first wrong byte.
+    /// Parses the header at the front of `input`. Returns `None` if more bytes are needed. Another protocol is detected
+    /// at its first wrong byte.
     ///
     /// # Errors
-    /// `BadMagic`, `Version`, `TooLong`, or `Malformed` for lengths that contradict each other.
+    /// Returns `BadMagic`, `Version`, `TooLong`, or `Malformed` if the lengths are inconsistent.
     pub(super) fn read(input: &[u8], message_bytes_max: usize) -> Result<Option<Self>, FrameError> {
         let front = &input[..input.len().min(MAGIC.len())];
         if front != &MAGIC[..front.len()] {
@@ -195,11 +196,11 @@ impl Header {
         Ok(Some(header))
     }
 
-    /// Judges a frame whose header this is, and returns its kind.
+    /// Verifies the frame that starts with this header, and returns its kind.
     ///
     /// # Errors
-    /// `Checksum` before all others, so that a damaged frame is not taken for a frame of another cluster; then
-    /// `UnexpectedKind`, and `Malformed` for a priority that names nothing.
+    /// Returns `Checksum` before any other error, so that a corrupt frame is not mistaken for one from another cluster.
+    /// Otherwise returns `Malformed` for an unknown priority, or `UnexpectedKind`.
     pub(super) fn verify(&self, frame: &[u8]) -> Result<FrameKind, FrameError> {
         let payload = &frame[HEADER_BYTES..];
         debug_assert_eq!(payload.len(), self.payload_bytes());
@@ -212,12 +213,14 @@ impl Header {
         FrameKind::from_number(self.kind)
     }
 
-    /// Whom the frame is meant for.
+    /// Returns the destination cluster.
     pub(super) fn cluster(&self) -> ClusterId {
         self.cluster
     }
+    /// Checks that the frame is addressed to the given cluster.
+    ///
     /// # Errors
-    /// `OtherCluster`.
+    /// Returns `OtherCluster` if it is not.
     pub(super) fn belongs_to(&self, ours: ClusterId) -> Result<(), FrameError> {
         if self.cluster == ours { Ok(()) } else { Err(FrameError::OtherCluster { theirs: self.cluster }) }
     }
@@ -231,28 +234,28 @@ fn bounded(declared: u32, max: usize) -> Result<(), FrameError> {
     if declared as usize <= max { Ok(()) } else { Err(FrameError::TooLong { declared, max: max as u32 }) }
 }
 
-/// One frame to be written: `head`, then `value`, with nothing between.
+/// One frame to write: `head`, immediately followed by `value`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// The header, and in the first frame of a message the meta.
+    /// The header and, in the first frame of a message, the meta.
     pub head: Bytes,
-    /// This frame's part of the value; empty when there is none.
+    /// This frame's part of the value, which may be empty.
     pub value: Bytes,
 }
 
 impl Frame {
-    /// Its length in bytes.
-    #[allow(clippy::len_without_is_empty, reason = "no frame is empty")]
+    /// Returns the length in bytes.
+    #[allow(clippy::len_without_is_empty, reason = "a frame is never empty")]
     pub fn len(&self) -> usize {
         self.head.len() + self.value.len()
     }
-    /// What to write, in order, for a vectored write.
+    /// Returns the buffers in order, for a vectored write.
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
         [&self.head, &self.value].into_iter().filter(|chunk| !chunk.is_empty())
     }
 }
 
-/// A message as frames. Frames of one message keep their order; frames of other messages may go between.
+/// An encoded message. Its frames must be sent in order, but may be interleaved with frames of other messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
     priority: Priority,
@@ -261,28 +264,28 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// What may overtake it.
+    /// Returns the send priority.
     pub fn priority(&self) -> Priority {
         self.priority
     }
-    /// Its length in bytes, headers included.
-    #[allow(clippy::len_without_is_empty, reason = "no message is empty")]
+    /// Returns the length in bytes, including headers.
+    #[allow(clippy::len_without_is_empty, reason = "a message is never empty")]
     pub fn len(&self) -> usize {
         self.frames().map(Frame::len).sum()
     }
-    /// Its frames in order; at least one.
+    /// Returns the frames in order. There is at least one.
     pub fn frames(&self) -> impl Iterator<Item = &Frame> {
         core::iter::once(&self.first).chain(&self.rest)
     }
-    /// Its frames in order, for a queue of frames.
+    /// Converts the message into its frames, in order.
     pub fn into_frames(self) -> impl Iterator<Item = Frame> {
         core::iter::once(self.first).chain(self.rest)
     }
-    /// What to write, in order, when nothing goes between.
+    /// Returns the buffers in order, for writing the message without interleaving.
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
         self.frames().flat_map(Frame::chunks)
     }
-    /// All of it in one buffer; copies, unless there is only one chunk. What [`super::decode_whole`] takes.
+    /// Returns all frames in one buffer, as [`super::decode_whole`] expects. Copies unless there is only one chunk.
     pub fn into_bytes(self) -> Bytes {
         if self.rest.is_empty() && self.first.value.is_empty() {
             return self.first.head;
@@ -295,7 +298,7 @@ impl Encoded {
     }
 }
 
-/// Cuts a message into frames. A message of one frame costs one allocation: header and meta together.
+/// Splits a message into frames. A single-frame message needs one allocation, for header and meta together.
 pub(super) fn cut(
     cluster: ClusterId,
     stream: u32,
@@ -306,15 +309,15 @@ pub(super) fn cut(
     let meta_bytes = meta.encoded_len();
     let frames = (meta_bytes + tail.len()).div_ceil(PAYLOAD_BYTES_MAX);
     let mut heads = vec![0; frames * HEADER_BYTES + meta_bytes];
-    // Into a slice, not a growing buffer: the length is known, and prost is quicker without asking for room each time.
+    // Encode into a slice: the length is known, and prost is faster without capacity checks.
     let mut room = &mut heads[HEADER_BYTES..HEADER_BYTES + meta_bytes];
-    // `encode` would reckon the length once more.
+    // `encode` would compute the length again.
     meta.encode_raw(&mut room);
-    assert!(room.is_empty(), "prost writes as much as it announced");
+    assert!(room.is_empty(), "prost writes exactly encoded_len bytes");
     fill(cluster, stream, kind, heads, meta_bytes, tail)
 }
 
-/// `heads` has room for all headers; the meta stands behind the first.
+/// Writes the frame headers and assembles the frames. `heads` has space for all headers, with the meta after the first.
 fn fill(
     cluster: ClusterId,
     stream: u32,
@@ -325,8 +328,8 @@ fn fill(
 ) -> Encoded {
     let message_bytes = meta_bytes + tail.len();
     let priority = Priority::of(kind.class(), message_bytes);
-    assert!(meta_bytes <= META_BYTES_MAX, "keys are bounded when they are made");
-    assert!(tail.len() <= Config::RECORD_BYTES_LIMIT, "values are bounded when a coordinator admits them");
+    assert!(meta_bytes <= META_BYTES_MAX, "key lengths are checked when a key is created");
+    assert!(tail.len() <= Config::RECORD_BYTES_LIMIT, "value lengths are checked by the coordinator");
     let (first_head, other_heads) = heads.split_at_mut(HEADER_BYTES + meta_bytes);
     let mut header = Header {
         kind: kind.number(),
@@ -354,7 +357,7 @@ fn fill(
         head.copy_from_slice(&header.write(&[], &tail[part.clone()]));
         parts.push(part);
     }
-    assert_eq!(from, tail.len(), "every byte of the value has its frame");
+    assert_eq!(from, tail.len(), "the frames cover the whole tail");
     let mut heads = Bytes::from(heads);
     let first = Frame { head: heads.split_to(HEADER_BYTES + meta_bytes), value: tail.slice(..first_part) };
     let frame = |part| Frame { head: heads.split_to(HEADER_BYTES), value: tail.slice(part) };

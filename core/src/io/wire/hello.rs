@@ -1,13 +1,13 @@
-//! The hello: the first frame of a connection, in both directions. Only the TCP runtime uses it.
+//! The connection handshake: a hello is the first frame in each direction. Only the TCP runtime uses it.
 //!
-//! Two strangers meet on a line and each says: which cluster, who I am, whom I take you for, and how that cluster was
-//! founded. Each judges what the other said by itself ([`Hello::accept`]). The side that was called answers with its
-//! own hello *before* it hangs up, so that both logs can name what does not fit.
+//! Each side states its cluster, its own node ID, the node ID it expects, and the fingerprint of the bootstrap
+//! configuration. Each side validates the other's hello independently ([`Hello::accept`]). The accepting side sends its
+//! own hello *before* it closes the connection, so that both nodes can log the mismatch.
 //!
-//! The hello proves nothing: where that matters, TLS does, and the runtime compares the certificate with
-//! [`Hello::from`]. Life and boot are absent on purpose, since every message carries them.
+//! The hello does not authenticate. Where that is needed, TLS does, and the runtime compares the certificate with
+//! [`Hello::from`]. Incarnation and boot are deliberately omitted, since every message carries them.
 //!
-//! State: none. A hello takes at most [`HELLO_BYTES_MAX`] bytes, so a caller that nobody knows yet costs no more.
+//! State: none. A hello is at most [`HELLO_BYTES_MAX`] bytes, which bounds the cost of an unknown peer.
 
 use super::error::FrameError;
 use super::fields::Payload;
@@ -20,14 +20,14 @@ use alloc::string::String;
 use bytes::{Buf, Bytes, BytesMut};
 use core::fmt;
 
-/// The longest hello without its header; that of a member takes 19 to 160 bytes, the rest is room for what somebody says of
-/// himself who wants to be one, and for fields of later versions.
+/// Maximum size of a hello without its header. A member's hello takes 19 to 160 bytes; the rest is for a join request
+/// and for future fields.
 const HELLO_BYTES_MAX: usize = 1_024;
 
-/// The most bytes of a name in a hello; a longer one is cut, since it only helps whoever reads a log.
+/// Maximum length of a name in a hello. Names are only used in logs, so longer ones are truncated.
 const NAME_BYTES_MAX: usize = 64;
 
-/// As prost reads and writes it.
+/// The protobuf form of a hello.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Meta {
     #[prost(uint32, tag = "1")]
@@ -44,90 +44,91 @@ struct Meta {
     applicant: String,
 }
 
-/// What the two sides of a connection are called by the people who run them. Nothing is decided by it.
+/// The operator-assigned names of one side of a connection. Informational only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
-    /// The cluster's; empty when the speaker does not say.
+    /// The cluster name, or empty if not given.
     pub cluster: String,
-    /// The node's; empty when the speaker does not say.
+    /// The node name, or empty if not given.
     pub node: String,
-    /// What a node says of itself that asks to be let in, as its host writes it; empty for a member.
+    /// The join request of a node that asks to be admitted, in a format defined by the host. Empty for a member.
     pub applicant: String,
 }
 
-/// What each side of a new connection says first.
+/// The first frame that each side of a new connection sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The speaker's cluster.
+    /// The sender's cluster.
     pub cluster: ClusterId,
-    /// The speaker.
+    /// The sender.
     pub from: NodeId,
-    /// Whom the speaker takes the other side for.
+    /// The node that the sender expects at the other end.
     pub to: NodeId,
-    /// [`Founding::fingerprint`] of the speaker's founding record: members and keyspaces must be equal on all nodes.
+    /// The [`Founding::fingerprint`] of the sender's bootstrap configuration, whose members and keyspaces must be the
+    /// same on all nodes.
     pub founding: u64,
 }
 
-/// The other side said a hello, and we cannot work with it. The connection must be closed.
+/// The peer's hello is incompatible with this node. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HelloError {
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     OtherCluster {
-        /// Ours.
+        /// This node's cluster.
         ours: ClusterId,
-        /// Theirs.
+        /// The peer's value.
         theirs: ClusterId,
     },
-    /// Same cluster id, but members or keyspaces differ from ours.
+    /// The cluster ID matches, but the bootstrap members or keyspaces differ.
     OtherFounding {
-        /// Our fingerprint.
+        /// This node's fingerprint.
         ours: u64,
-        /// Theirs.
+        /// The peer's value.
         theirs: u64,
     },
-    /// It takes us for somebody else: an address in the configuration is wrong.
+    /// The peer expected another node: a configured address is wrong.
     NotForUs {
-        /// Us.
+        /// This node's ID.
         ours: NodeId,
-        /// Whom it wanted.
+        /// The node that the peer expected.
         wanted: NodeId,
     },
-    /// It is not the node that we called: an address in the configuration is wrong.
+    /// The peer is not the node that was dialed: a configured address is wrong.
     WrongNode {
-        /// Whom we called.
+        /// The node that was dialed.
         called: NodeId,
-        /// Who answered.
+        /// The node that answered.
         answered: NodeId,
     },
-    /// It claims a number that no other member of the cluster has.
+    /// The peer's node ID does not belong to any other member of the cluster.
     NotAMember {
-        /// Which.
+        /// The ID that the peer claims.
         theirs: NodeId,
     },
 }
 
 impl Hello {
-    /// What somebody says first who wants to know who is in a cluster, and is nobody yet.
+    /// Returns the hello of a peer that has no node ID yet and wants to discover the cluster's members.
     pub fn of_nobody(cluster: ClusterId) -> Self {
         Self { cluster, from: NodeId(0), to: NodeId(0), founding: 0 }
     }
 
-    /// Whether it is that.
+    /// Returns whether this hello was created by [`Self::of_nobody`].
     pub fn is_of_nobody(&self) -> bool {
         *self == Self::of_nobody(self.cluster)
     }
 
-    /// What `from` says first to whom it takes for `to`.
+    /// Creates the hello that node `from` sends to node `to`.
     pub fn new(founding: &Founding, from: NodeId, to: NodeId) -> Self {
         Self { cluster: founding.cluster(), from, to, founding: founding.fingerprint() }
     }
 
-    /// The hello as bytes: one frame.
+    /// Encodes the hello as one frame.
     pub fn encode(&self) -> Bytes {
         self.encode_with(&Names::default())
     }
 
-    /// The same, with what the speaker is called.
+    /// Encodes the hello as one frame, including the sender's names.
     pub fn encode_with(&self, names: &Names) -> Bytes {
         let Self { from, to, founding, .. } = *self;
         let (cluster_name, node_name) = (cut_name(&names.cluster), cut_name(&names.node));
@@ -136,19 +137,19 @@ impl Hello {
         cut(self.cluster, 0, FrameKind::Hello, &meta, Bytes::new()).into_bytes()
     }
 
-    /// Takes a hello from the front of `input`; `None` when more bytes are needed. What follows it is left for a
-    /// [`super::Decoder`].
+    /// Decodes a hello from the front of `input`. Returns `None` if more bytes are needed. The remaining input is left
+    /// for a [`super::Decoder`].
     ///
     /// # Errors
-    /// [`FrameError`]: what came first is no hello. The connection must be closed.
+    /// Returns [`FrameError`] if the first frame is not a valid hello. The connection must be closed.
     pub fn take(input: &mut BytesMut) -> Result<Option<Self>, FrameError> {
         Ok(Self::take_with_names(input)?.map(|(hello, _)| hello))
     }
 
-    /// The same, with what the speaker is called.
+    /// Like [`Self::take`], but also returns the sender's names.
     ///
     /// # Errors
-    /// As [`Self::take`].
+    /// As for [`Self::take`].
     pub fn take_with_names(input: &mut BytesMut) -> Result<Option<(Self, Names)>, FrameError> {
         let Some(header) = Header::read(input, HELLO_BYTES_MAX)? else { return Ok(None) };
         let Some(frame) = input.get(..header.frame_bytes()) else { return Ok(None) };
@@ -164,11 +165,13 @@ impl Hello {
         Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant })))
     }
 
-    /// Judges what the other side said, and returns who it is. `is_peer` tells the other members, who may be others than
-    /// at the founding. `called` is whom we called, or `None` where the other side called us.
+    /// Validates the peer's hello and returns its node ID.
+    ///
+    /// `is_peer` identifies the current members, which may differ from the bootstrap members. `dialed` is the node that
+    /// was dialed, or `None` for an incoming connection.
     ///
     /// # Errors
-    /// [`HelloError`] names what does not fit; the connection must be closed.
+    /// Returns a [`HelloError`] that describes the mismatch. The connection must be closed.
     pub fn accept(
         &self,
         founding: &Founding,
@@ -203,11 +206,11 @@ fn cut_name(name: &str) -> String {
 }
 
 impl fmt::Display for Names {
-    /// As somebody who reads a log knows the speaker; escaped, since anybody may have said it.
+    /// Formats the names for a log. They are untrusted, so they are escaped.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cluster, node, applicant: _ } = self;
         if cluster.is_empty() && node.is_empty() {
-            return f.write_str("somebody without a name");
+            return f.write_str("an unnamed peer");
         }
         write!(f, "{} of cluster {cluster:?}", node.escape_debug())
     }
@@ -216,18 +219,23 @@ impl fmt::Display for Names {
 impl fmt::Display for HelloError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherCluster { ours, theirs } => write!(f, "the peer belongs to {theirs}, this node to {ours}"),
+            Self::OtherCluster { ours, theirs } => {
+                write!(f, "the peer belongs to {theirs}, but this node belongs to {ours}")
+            }
             Self::OtherFounding { .. } => write!(
                 f,
-                "the peer was founded otherwise than this node: their members, partitions or keyspaces differ"
+                "the peer has a different bootstrap configuration: its members, partitions or keyspaces differ from \
+                 this node's"
             ),
             Self::NotForUs { ours, wanted } => {
-                write!(f, "the peer takes this node for {wanted}, but it is {ours}: check the addresses")
+                write!(f, "the peer expected node {wanted}, but this node is {ours}; check the configured addresses")
             }
             Self::WrongNode { called, answered } => {
-                write!(f, "{answered} answered where {called} was called: check the addresses")
+                write!(f, "dialed node {called}, but node {answered} answered; check the configured addresses")
             }
-            Self::NotAMember { theirs } => write!(f, "the peer says it is {theirs}, which no other member is"),
+            Self::NotAMember { theirs } => {
+                write!(f, "the peer claims to be node {theirs}, which is not another member of this cluster")
+            }
         }
     }
 }

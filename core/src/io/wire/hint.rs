@@ -1,4 +1,4 @@
-//! The words of [`crate::message::HintMessage`] as bytes.
+//! Wire codec for [`HintMessage`].
 
 use super::configuration::{names_from, partition_from, partition_meta};
 use super::error::{Fault, FrameError};
@@ -117,7 +117,7 @@ pub(super) fn open(kind: HintKind, payload: Payload) -> Result<Message, FrameErr
     }
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::configuration::Partition;
     use super::super::fields::{Head, Version};
@@ -125,7 +125,7 @@ mod meta {
     use bytes::Bytes;
     use prost::Message;
 
-    /// A copy of a partition: what `Fill` and `Filled` are about.
+    /// One generation of a partition's replica, the subject of `Fill` and `Filled`.
     #[derive(Clone, Copy, PartialEq, Message)]
     pub(super) struct Copy {
         #[prost(message, optional, tag = "1")]
@@ -138,7 +138,7 @@ mod meta {
         pub(super) life: u64,
     }
 
-    /// The tail is sums.
+    /// A request for Merkle leaf hashes, or its reply. The tail holds the hashes.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Weighed {
         #[prost(message, optional, tag = "1")]
@@ -188,20 +188,20 @@ mod meta {
         pub(super) key: Bytes,
         #[prost(message, optional, tag = "4")]
         pub(super) version: Option<Version>,
-        /// Length of the tail. Absent when the content is a tombstone.
+        /// Length of the tail. Absent for a tombstone.
         #[prost(uint32, optional, tag = "5")]
         pub(super) value_bytes: Option<u32>,
         #[prost(bool, tag = "6")]
         pub(super) tombstone: bool,
-        /// The tail is the record as it stands on disks, not a value.
+        /// The tail is the whole record in its on-disk encoding, not a value.
         #[prost(bool, tag = "7")]
         pub(super) whole: bool,
         #[prost(uint64, tag = "9")]
         pub(super) epoch: u64,
-        /// Homes that it is handed on to.
+        /// The replicas that the receiver forwards the record to.
         #[prost(uint32, repeated, tag = "10")]
         pub(super) hand_on: Vec<u32>,
-        /// Who has sent it, where another one hands it on.
+        /// The original sender, if the record was forwarded by another replica.
         #[prost(uint32, optional, tag = "11")]
         pub(super) coordinator: Option<u32>,
     }

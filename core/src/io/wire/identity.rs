@@ -1,4 +1,4 @@
-//! The words of [`crate::message::IdentityMessage`] as bytes.
+//! Wire codec for [`IdentityMessage`].
 
 use super::error::FrameError;
 use super::fields::{Outgoing, Payload, detail, message_from, number};
@@ -32,7 +32,7 @@ pub(super) fn seal(outgoing: &Outgoing, message: &IdentityMessage) -> Encoded {
 }
 
 pub(super) fn open(kind: IdentityKind, payload: Payload) -> Result<Message, FrameError> {
-    // From the page to the message in one step for each kind: a common enum between them would be moved three times.
+    // Decode each kind directly into a message. An intermediate enum would be moved three times.
     match kind {
         IdentityKind::Introduce => {
             let meta::Introduce { head, nonce, recovered, founding, lineage } = payload.read_alone()?;
@@ -71,7 +71,7 @@ fn refusal_from(meta: &meta::Refused) -> Result<IdentityRefusal, FrameError> {
     })
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use prost::{Enumeration, Message};
@@ -110,10 +110,10 @@ mod meta {
         pub(super) nonce: u64,
         #[prost(enumeration = "Reason", optional, tag = "4")]
         pub(super) reason: Option<i32>,
-        /// With `OtherIncarnation` only.
+        /// Present only for `OtherIncarnation`.
         #[prost(fixed64, optional, tag = "5")]
         pub(super) known: Option<u64>,
-        /// With `StateLost` only.
+        /// Present only for `StateLost`.
         #[prost(uint64, optional, tag = "6")]
         pub(super) heard: Option<u64>,
     }

@@ -1,5 +1,7 @@
-//! The words of [`crate::message::MembershipMessage`] as bytes. What is said of others stands behind the meta; who has found it out
-//! stands in it, since builds that do not ask for that read the rest as it was.
+//! Wire codec for the SWIM messages in [`MembershipMessage`].
+//!
+//! Membership updates are in the tail. Their originators are in the meta, so that older builds, which do not know that
+//! field, can still decode the tail.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, malformed, message_from, page, page_from};
@@ -10,7 +12,7 @@ use crate::types::member_state::{Presence, Rank, Rumour};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A word about a node, without who says it.
+/// A membership update without its originator.
 type Said = (NodeId, Rank, Presence);
 
 pub(super) fn seal(outgoing: &Outgoing, message: &MembershipMessage) -> Encoded {
@@ -32,7 +34,7 @@ pub(super) fn open(kind: MembershipKind, payload: Payload) -> Result<Message, Fr
     let (meta::Membership { head, number, node, by }, tail) = payload.read()?;
     let rumours = || -> Result<Vec<Rumour>, FrameError> {
         let said: Vec<Said> = if tail.is_empty() { Vec::new() } else { page_from(&tail, "rumours")? };
-        // An older build names nobody: all that it says counts as one.
+        // Older builds send no originators, so all their updates count as coming from one node.
         let by = by.iter().copied().chain(core::iter::repeat(0)).map(NodeId);
         Ok(said.into_iter().zip(by).map(|((of, rank, presence), by)| Rumour { of, rank, presence, by }).collect())
     };
@@ -48,13 +50,13 @@ pub(super) fn open(kind: MembershipKind, payload: Payload) -> Result<Message, Fr
     message_from(head, Body::Membership(message))
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use alloc::vec::Vec;
     use prost::Message;
 
-    /// All of them: each has some of these fields.
+    /// The fields of all SWIM messages. Each message uses a subset.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Membership {
         #[prost(message, optional, tag = "1")]

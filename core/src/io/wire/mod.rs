@@ -1,29 +1,30 @@
-//! Messages as bytes: what one node writes on a connection and another reads from it.
+//! The wire format of messages between nodes.
 //!
-//! A message is a letter: a short page that prost writes (the *meta*) and, behind it, the value as it is (the *tail*).
-//! The value is no prost field, so that N copies of a write share one buffer on their way out and a reader gets it as
-//! a slice of what it read. A letter that fits travels as one *frame*; a longer one is cut into frames of one *stream*,
-//! so that frames of other streams can go between them: a value of 1 MiB delays a heartbeat by one frame, not sixteen.
-//! The simulator and the TCP runtime carry the same bytes.
+//! A message consists of a short protobuf part encoded by prost (the *meta*), followed by the raw value (the *tail*).
+//! The value is not a protobuf field, so the N copies of a write share one buffer when they are sent, and the receiver
+//! gets a slice of its read buffer.
 //!
-//! | file       | what it knows; each imports only from files above it                                     |
-//! |------------|------------------------------------------------------------------------------------------|
-//! | `format`   | the numbers of the format                                                                |
-//! | `error`    | everything that can be wrong with bytes                                                  |
-//! | `frame`    | the header, its checksum, and where a message is cut                                     |
-//! | `fields`   | what messages have in common, and how a field that came from outside is judged           |
-//! | `identity`, `configuration`, `replica`, `forward`, `hint`, `repair`, `config_log`, `membership`, `chain` | the messages of one protocol, to bytes and back |
-//! | `body`     | which protocol's file knows a message                                                    |
-//! | `decoder`  | how frames become messages again, within [`Limits`]                                      |
-//! | `hello`    | the first frame of a connection in each direction; only the TCP runtime uses it          |
-//! | `heartbeat` | the frame that shows that a process lives and how far away it is; only the TCP runtime uses it |
+//! A short message is sent as one *frame*. A longer one is split into the frames of a *stream*, which may be
+//! interleaved with other streams: a 1 MiB value delays a heartbeat by one frame, not sixteen. The simulator and the
+//! TCP runtime carry the same bytes.
 //!
-//! Mixed versions: a prost field that this build does not know is skipped; a kind or an enum number that it does not
-//! know is an error, because whoever sends it expects something that would not happen. Frames of another version of
-//! the header are refused by their number.
+//! | file | contents (each imports only from the files above it) |
+//! |---|---|
+//! | `format` | format constants |
+//! | `error` | decoding errors |
+//! | `frame` | the frame header, its checksum, and splitting a message into frames |
+//! | `fields` | fields shared by all messages, and validation of untrusted fields |
+//! | `identity`, `configuration`, `replica`, `forward`, `hint`, `repair`, `config_log`, `membership`, `chain` | encoding and decoding of one protocol's messages |
+//! | `body` | dispatch of a message to its protocol's codec |
+//! | `decoder` | reassembly of frames into messages, within [`Limits`] |
+//! | `hello` | the first frame in each direction of a connection (TCP runtime only) |
+//! | `heartbeat` | the frame that shows liveness and measures latency (TCP runtime only) |
 //!
-//! State: none, but for [`Decoder`], which holds the streams that have begun and not ended. Every length is compared
-//! with its bound before anything is allocated for it.
+//! Mixed versions: unknown protobuf fields are skipped. An unknown message kind or enum value is an error, because the
+//! sender expects an effect that would not happen. Frames with another header version are rejected.
+//!
+//! State: none, except that [`Decoder`] buffers incomplete streams. Every length is checked against its limit before
+//! any allocation.
 //!
 //! ```
 //! use quorate_core::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition};
@@ -38,8 +39,8 @@
 //!
 //! let bytes = wire::encode(cluster, 0, &message).into_bytes();
 //! assert_eq!(wire::decode_whole(cluster, bytes.clone()), Ok(message));
-//! let elsewhere = wire::decode_whole(ClusterId(8), bytes).unwrap_err();
-//! assert_eq!(elsewhere.to_string(), "the frame belongs to cluster-7, another cluster");
+//! let error = wire::decode_whole(ClusterId(8), bytes).unwrap_err();
+//! assert_eq!(error.to_string(), "the frame belongs to cluster-7, another cluster");
 //! ```
 
 mod body;
@@ -70,14 +71,14 @@ pub use hello::{Hello, HelloError, Names};
 use crate::io::message::Message;
 use crate::types::id::ClusterId;
 
-/// A message as frames, ready to be written.
+/// Encodes a message as frames, ready to be written.
 ///
-/// `stream` names the frames of this message on its connection. It may be any number for a message of one frame; a
-/// longer message needs one that no unfinished message of the connection has. The value is not copied: it is in the
-/// result as the same reference-counted buffer.
+/// `stream` identifies the message's frames on its connection. A single-frame message may use any number. A longer one
+/// needs a number that no incomplete message on the connection is using. The value is not copied: the result shares its
+/// reference-counted buffer.
 ///
 /// # Panics
-/// When the message's record is longer than [`crate::config::Config::RECORD_BYTES_LIMIT`]: no coordinator lets one in.
+/// Panics if the message's record exceeds `Config::RECORD_BYTES_LIMIT`. No coordinator accepts such a record.
 pub fn encode(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
     body::seal(cluster, stream, message)
 }

@@ -1,9 +1,11 @@
-//! The words of [`crate::message::RepairMessage`] as bytes. Lists may be long, so they stand behind the meta:
+//! Wire codec for the anti-entropy messages in [`RepairMessage`].
+//!
+//! Lists can be long, so they are in the tail. Their elements are little-endian:
 //!
 //! ```text
-//! root   group u8 | partition u16 | epoch u64 | sum u64        little-endian, as all that follows
-//! sum    u64
-//! key    length u16 | bytes | number u64
+//! root   group u8 | partition u16 | epoch u64 | hash u64
+//! hash   u64
+//! key    length u16 | bytes | hash u64
 //! ```
 
 use super::configuration::names_from;
@@ -109,7 +111,7 @@ fn of_from(meta: &meta::Repair) -> Result<Compared, FrameError> {
     Ok(Compared { group, partition, epoch: Epoch(meta.epoch) })
 }
 
-/// Everything up to the end; `None` if something is left over.
+/// Decodes items until the input ends. Returns `None` if an item is invalid or incomplete.
 fn all<T>(mut bytes: Bytes, take: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
     let mut items = Vec::new();
     while !bytes.is_empty() {
@@ -130,14 +132,14 @@ fn take_key(bytes: &mut Bytes) -> Option<(Key, u64)> {
     Some((Key::new(key).ok()?, bytes.try_get_u64_le().ok()?))
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::fields::Head;
     use alloc::vec::Vec;
     use bytes::Bytes;
     use prost::Message;
 
-    /// All of them: each has some of these fields.
+    /// The fields of all anti-entropy messages. Each message uses a subset.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Repair {
         #[prost(message, optional, tag = "1")]

@@ -1,4 +1,4 @@
-//! The words between a coordinator and the homes of a key as bytes.
+//! Wire codec for requests from a coordinator to the replicas of a key, and their replies.
 
 use super::configuration::{partition_from, partition_meta};
 use super::error::{Fault, FrameError};
@@ -176,7 +176,8 @@ fn store_from(meta: meta::Store, tail: Bytes) -> Result<ReplicaRequest, FrameErr
     Ok(ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route })
 }
 
-/// Two fields: whom to hand a record on to, and who has sent it where it was handed on.
+/// Encodes a route as two fields: the replicas to forward the record to, and the original coordinator if it was
+/// forwarded.
 pub(super) fn route_meta(route: &Route) -> (Vec<u32>, Option<u32>) {
     match route {
         Route::Direct => (Vec::new(), None),
@@ -190,7 +191,7 @@ pub(super) fn route_from(hand_on: Vec<u32>, coordinator: Option<u32>) -> Result<
         (true, None) => Ok(Route::Direct),
         (false, None) => Ok(Route::HandOn(hand_on.into_iter().map(NodeId).collect())),
         (true, Some(coordinator)) => Ok(Route::HandedOn { coordinator: NodeId(coordinator) }),
-        // It goes through one home, not through two.
+        // A record is forwarded at most once.
         (false, Some(_)) => Err(malformed("coordinator", Fault::Unexpected)),
     }
 }
@@ -227,7 +228,7 @@ fn round_from(head: Option<Head>, meta: Option<meta::Round>) -> Result<Round, Fr
     Ok(Round { request, phase, epoch: Epoch(epoch ^ own.epoch) })
 }
 
-/// As prost reads and writes them; nothing is checked here.
+/// Protobuf types. No validation happens here.
 mod meta {
     use super::super::configuration::Partition;
     use super::super::fields::{Head, Version};
@@ -235,7 +236,7 @@ mod meta {
     use bytes::Bytes;
     use prost::{Enumeration, Message};
 
-    /// Tag 2 of the replica messages: whose request this is, which phase of it, and under which epoch.
+    /// Tag 2 of replica messages: the request ID, its phase and its epoch.
     #[derive(Clone, Copy, PartialEq, Message)]
     pub(super) struct Round {
         #[prost(uint64, tag = "1")]
@@ -289,7 +290,7 @@ mod meta {
         pub(super) version: Option<Version>,
         #[prost(enumeration = "StampRule", optional, tag = "5")]
         pub(super) stamp: Option<i32>,
-        /// Length of the tail. Absent when the content is a tombstone.
+        /// Length of the tail. Absent for a tombstone.
         #[prost(uint32, optional, tag = "6")]
         pub(super) value_bytes: Option<u32>,
         #[prost(bool, tag = "7")]
@@ -297,15 +298,15 @@ mod meta {
         /// In microseconds.
         #[prost(uint64, tag = "8")]
         pub(super) within: u64,
-        /// The tail is the record as it stands on disks, not a value.
+        /// The tail is the whole record in its on-disk encoding, not a value.
         #[prost(bool, tag = "9")]
         pub(super) whole: bool,
         #[prost(uint32, repeated, tag = "10")]
         pub(super) keep_for: Vec<u32>,
-        /// Homes to which the receiver sends it on.
+        /// The replicas that the receiver forwards the record to.
         #[prost(uint32, repeated, tag = "11")]
         pub(super) hand_on: Vec<u32>,
-        /// Whom to answer, where that is not the sender.
+        /// The node to reply to, if it is not the sender.
         #[prost(uint32, optional, tag = "12")]
         pub(super) coordinator: Option<u32>,
     }
@@ -326,7 +327,7 @@ mod meta {
         pub(super) round: Option<Round>,
         #[prost(message, optional, tag = "3")]
         pub(super) version: Option<Version>,
-        /// Length of the tail. Absent when there is no content or a tombstone.
+        /// Length of the tail. Absent if there is no content, or for a tombstone.
         #[prost(uint32, optional, tag = "4")]
         pub(super) value_bytes: Option<u32>,
         #[prost(bool, tag = "5")]
@@ -334,7 +335,7 @@ mod meta {
         /// As in `Store`.
         #[prost(bool, tag = "6")]
         pub(super) whole: bool,
-        /// What a key of siblings has seen, where no record tells it.
+        /// The event set of a key with siblings, if only the summary is returned.
         #[prost(bytes = "bytes", tag = "7")]
         pub(super) events: Bytes,
     }
@@ -347,7 +348,7 @@ mod meta {
         pub(super) round: Option<Round>,
         #[prost(message, optional, tag = "3")]
         pub(super) held: Option<Version>,
-        /// As in `Found`.
+        /// The event set, as in `Found`.
         #[prost(bytes = "bytes", tag = "4")]
         pub(super) events: Bytes,
     }
@@ -360,13 +361,13 @@ mod meta {
         pub(super) round: Option<Round>,
         #[prost(enumeration = "Reason", optional, tag = "3")]
         pub(super) reason: Option<i32>,
-        /// With `ClockAhead` only.
+        /// Present only for `ClockAhead`.
         #[prost(uint64, optional, tag = "4")]
         pub(super) by_micros: Option<u64>,
-        /// With `Behind` only.
+        /// Present only for `Behind`.
         #[prost(uint64, optional, tag = "5")]
         pub(super) current: Option<u64>,
-        /// With `StaleEpoch` only.
+        /// Present only for `StaleEpoch`.
         #[prost(message, optional, tag = "6")]
         pub(super) config: Option<Partition>,
     }

@@ -1,4 +1,4 @@
-//! One comparison, from the partitions that differ down to the keys.
+//! Merkle diff: narrows a mismatch with one peer from partitions to leaves to keys.
 
 use super::{Purpose, Repair, compared, knows_all, scan};
 use crate::io::effect::RepairNotice;
@@ -16,25 +16,26 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A comparison that this node has begun.
+/// State of a Merkle diff that this node initiated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sifting {
     pub(super) with: NodeId,
     pub(super) began: Instant,
-    /// When it last got on.
+    /// Time of the last progress, used to detect a stalled diff.
     last: Instant,
-    /// Partitions that differ; the first one is looked at.
+    /// Partitions whose roots differ. The first one is being compared.
     differ: VecDeque<Compared>,
-    /// Both can tell of everything, and nothing that has differed does so for longer than a write takes.
+    /// True if both nodes have hashes for every shared partition and every difference so far was transient, caused by a
+    /// write in flight.
     is_same: bool,
-    /// In what its leaves differed at the first look.
+    /// XOR of the local and remote leaf hashes in the first of the two passes.
     first_look: Option<Vec<u64>>,
-    /// Those that differ still, a bit for each, and up to which key they were listed.
+    /// Bitmap of the leaves that still differ. `after` is the last key listed so far.
     leaves: [u64; 4],
     after: Option<Bytes>,
 }
 
-/// What another home has listed, while this node reads what it holds of the same keys itself.
+/// A peer's key list, held while this node scans the same key range to compare it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Matching {
     from: NodeId,
@@ -42,9 +43,9 @@ pub(super) struct Matching {
     leaves: [u64; 4],
     until: Option<Key>,
     theirs: BTreeMap<Key, u64>,
-    /// Keys that they lack, or hold differently.
+    /// Keys that are missing or different on the peer.
     they_lack: Vec<Key>,
-    /// Keys that this node does.
+    /// Keys that are missing or different on this node.
     we_lack: Vec<Key>,
 }
 
@@ -100,7 +101,7 @@ impl Repair {
         let Some(sifting) = &mut self.sifting else { return };
         (sifting.first_look, sifting.after) = (None, None);
         if sifting.differ.is_empty() {
-            // What differed was being written.
+            // Any differences were caused by writes in flight.
             if sifting.is_same {
                 self.found_equal(cx);
             }
@@ -125,7 +126,7 @@ impl Repair {
         let mut theirs = sums.chunks(LEAVES / BRANCHES);
         let mut differences = Vec::with_capacity(LEAVES);
         for branch in 0..BRANCHES {
-            // Of a branch that is not told nothing differs.
+            // The peer omits branches that match.
             let told = if branches & 1 << branch != 0 { theirs.next() } else { None };
             let difference =
                 |(at, ours): (usize, u64)| told.map_or(0, |told| ours ^ told.get(at).copied().unwrap_or(0));
@@ -144,21 +145,22 @@ impl Repair {
             return cx.shared.timers.set(RepairTimer::LookAgain, again);
         };
         sifting.is_same &= (0..LEAVES).all(|leaf| differences[leaf] == 0 || before[leaf] == 0);
-        // What has changed meanwhile was being written: the next round looks at it again.
+        // A difference that changed between the passes comes from a write in flight. The next round checks that leaf
+        // again.
         let lasts = |leaf: &usize| differences[*leaf] != 0 && differences[*leaf] == before[*leaf];
         let mut leaves = [0; 4];
         (0..LEAVES).filter(lasts).for_each(|leaf| leaves[leaf / 64] |= 1 << (leaf % 64));
         sifting.leaves = leaves;
         if leaves == [0; 4] {
             sifting.differ.pop_front();
-            sometimes!(cx, "sift: a difference has gone by itself");
+            sometimes!(cx, "merkle diff: a difference disappeared without repair");
             return self.next_partition(cx);
         }
         self.equal.remove(&from);
         self.list_on(cx, of, None);
     }
 
-    /// The partition that is looked at cannot be read here: on to the next one.
+    /// Skips the current partition because it cannot be read locally.
     pub(super) fn pass_over(&mut self, cx: &mut Context<'_>) {
         let Some(sifting) = &mut self.sifting else { return };
         let Some(of) = sifting.differ.pop_front() else { return };
@@ -167,7 +169,7 @@ impl Repair {
         self.next_partition(cx);
     }
 
-    /// Reads the next keys of the leaves that differ.
+    /// Scans the next page of keys for the leaves that differ.
     fn list_on(&mut self, cx: &mut Context<'_>, of: Compared, after: Option<Bytes>) {
         let token = scan(cx, of, after);
         self.at_disk.insert(token, Purpose::List);
@@ -179,7 +181,7 @@ impl Repair {
         let hashes = &cx.shared.hashes;
         let numbered = rows.iter().map(|(key, value)| (key, hashes.number(key, value)));
         let listed = numbered.filter(|(_, (leaf, _))| has(leaves, *leaf));
-        let key = |bytes: &Bytes| Key::new(bytes.clone()).expect("rows are named by keys");
+        let key = |bytes: &Bytes| Key::new(bytes.clone()).expect("a data row has a valid key");
         let keys = listed.map(|(name, (_, number))| (key(name), number)).collect();
         let list = RepairMessage::List {
             of,
@@ -205,7 +207,7 @@ impl Repair {
         }
     }
 
-    /// Reads what this node holds of the keys that another one has listed.
+    /// Scans the next page of local records to compare with a peer's key list.
     pub(super) fn read_on(&mut self, cx: &mut Context<'_>, matching: Matching, after: Option<Bytes>) {
         let token = scan(cx, matching.of, after);
         self.at_disk.insert(token, Purpose::Match(Box::new(matching)));
@@ -224,7 +226,7 @@ impl Repair {
             if !has(&matching.leaves, leaf) {
                 continue;
             }
-            let key = Key::new(name).expect("rows are named by keys");
+            let key = Key::new(name).expect("a data row has a valid key");
             match matching.theirs.remove(&key) {
                 Some(theirs) if theirs == number => {}
                 Some(_) => {
@@ -241,12 +243,12 @@ impl Repair {
     }
 }
 
-/// Whoever lacks something is brought it, like one who was away.
+/// Creates a hint for each key that differs, so that hinted handoff repairs it, and acknowledges the key list.
 fn conclude(cx: &mut Context<'_>, matching: Matching) {
     let Matching { from, of, theirs, they_lack, mut we_lack, .. } = matching;
     we_lack.extend(theirs.into_keys());
-    sometimes!(cx, !we_lack.is_empty(), "sift: this home lacks something");
-    sometimes!(cx, !they_lack.is_empty(), "sift: another home lacks something");
+    sometimes!(cx, !we_lack.is_empty(), "merkle diff: the local replica is missing a write");
+    sometimes!(cx, !they_lack.is_empty(), "merkle diff: the remote replica is missing a write");
     cx.notice(RepairNotice::Differed { with: from, keys: (we_lack.len() + they_lack.len()) as u64 });
     let me = cx.shared.me;
     for (keeper, lacks, keys) in [(from, me, we_lack), (me, from, they_lack)] {
@@ -258,7 +260,7 @@ fn conclude(cx: &mut Context<'_>, matching: Matching) {
 }
 
 marks! {
-    "sift: a difference has gone by itself",
-    "sift: another home lacks something",
-    "sift: this home lacks something",
+    "merkle diff: a difference disappeared without repair",
+    "merkle diff: the remote replica is missing a write",
+    "merkle diff: the local replica is missing a write",
 }

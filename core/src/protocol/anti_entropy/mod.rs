@@ -1,24 +1,25 @@
-//! Repair in the background: homes find out what one has and another has not, whoever reads and however it was lost.
+//! Anti-entropy: replicas compare Merkle hashes in the background and repair any difference, whatever its cause and
+//! whether or not the key is read.
 //!
-//! Two copies of a ledger, compared by their page totals. In turn each home tells each other one what all comes to that
-//! both keep, as sixteen sums. Where the other's are the same it says so, and that was the round. Where they are not, the
-//! partition is found that differs, then its leaves, then the keys; and what one of the two lacks is noted for it as if it had been away
-//! ([`crate::hints`]), which brings it.
+//! Each node compares itself with every other member in turn, by sending 16 hashes that cover all partitions that both
+//! replicate. If the peer's hashes match, the round ends. Otherwise the comparison narrows to the differing partitions,
+//! then to their leaves, then to the keys. For each key that one side lacks, a hint is created, and hinted handoff
+//! delivers the record.
 //!
-//! | file  | what it does                                                      |
-//! |-------|-------------------------------------------------------------------|
-//! | mod   | whose turn it is, and the answers of the other side               |
-//! | sift  | one comparison, from the partitions that differ down to the keys  |
+//! | file | contents |
+//! |---|---|
+//! | mod | scheduling of rounds, and the responder's side |
+//! | diff | one comparison, from the differing partitions down to the keys |
 //!
-//! Writes on their way make sums differ all the time. So leaves are looked at twice, and only a difference that is the same
-//! after a write would have ended is followed.
+//! Writes in flight cause transient differences all the time. Leaves are therefore compared twice, and a difference is
+//! followed only if it is unchanged after a write would have completed.
 //!
-//! The sums are in memory ([`crate::hashes`]); after a restart they are read from the disk first, partition by partition.
+//! The Merkle hashes are kept in memory. After a restart they are first rebuilt from disk, one partition at a time.
 //!
-//! State: with whom a comparison goes on and how far it has come, what is at the disk, and with whom this node was found
-//! equal.
+//! State: the current comparison and its progress, the pending storage reads, and the peers that were last found in
+//! sync.
 //!
-//! Source: DeCandia et al., *Dynamo* (SOSP 2007), section 4.7.
+//! See DeCandia et al., *Dynamo* (SOSP 2007), section 4.7.
 
 mod diff;
 
@@ -38,35 +39,35 @@ use bytes::Bytes;
 use diff::{Matching, Sifting};
 use serde::{Deserialize, Serialize};
 
-/// Bytes of records that are read at a time: of a disk that others wait for.
+/// Maximum bytes of records read per scan, to limit the delay for other users of the disk.
 const PIECE_BYTES: u32 = 256 << 10;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Repair {
-    /// Whom this node has compared itself with last.
+    /// The peer of the last scheduled round.
     last: NodeId,
-    /// Whom somebody wants it compared with now, whoever's turn it is.
+    /// Peers with which a comparison was requested. They take priority over the schedule.
     wanted: BTreeSet<NodeId>,
-    /// The comparison that this node has begun.
+    /// The comparison that this node initiated, if one is in progress.
     sifting: Option<Sifting>,
     at_disk: BTreeMap<StoreToken, Purpose>,
-    /// Homes with which this node held the same of everything when they were compared last, and when that began.
+    /// The peers whose last comparison found no difference, with the time at which it began.
     equal: BTreeMap<NodeId, Instant>,
 }
 
-/// What storage reads for.
+/// The purpose of a pending storage read.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Purpose {
-    /// The sums of a partition, after a restart.
+    /// Rebuilding a partition's Merkle hashes after a restart.
     Sums(Place),
-    /// The keys of leaves that differ.
+    /// Listing the keys of the leaves that differ.
     List,
-    /// What this node holds of the keys that another one has listed.
+    /// Comparing local records with a peer's key list.
     Match(Box<Matching>),
 }
 
 impl Repair {
-    /// The next round. A node that does not count yet compares itself with nobody.
+    /// Handles a timer. A node that is not serving yet (`is_serving` is false) starts no comparison.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: RepairTimer, counts: bool) {
         match timer {
             RepairTimer::Round => {
@@ -79,7 +80,8 @@ impl Repair {
         }
     }
 
-    /// Compares this node with every other home, one after the other, whatever the schedule says; also where there is none.
+    /// Starts comparing this node with every other member in turn, regardless of the schedule, even if periodic repair
+    /// is disabled.
     pub(crate) fn compare_now(&mut self, cx: &mut Context<'_>, counts: bool) {
         let me = cx.shared.me;
         self.wanted = cx.shared.cluster.members().map(|member| member.id).filter(|&node| node != me).collect();
@@ -89,7 +91,7 @@ impl Repair {
         self.later(cx);
     }
 
-    /// These are compared with this node next, whoever's turn it is.
+    /// Requests comparisons with the given replicas, ahead of the schedule.
     pub(crate) fn compare_with(&mut self, cx: &mut Context<'_>, homes: &BTreeSet<NodeId>) {
         if !self.wanted.is_superset(homes) {
             self.wanted.extend(homes);
@@ -98,11 +100,11 @@ impl Repair {
         }
     }
 
-    /// Homes do not all compare themselves at the same moment.
+    /// Schedules the next round, with jitter so that replicas do not all compare at the same time.
     pub(crate) fn later(&self, cx: &mut Context<'_>) {
         let interval = cx.shared.config.repair_interval.as_micros();
         let wait = match (self.wanted.is_empty(), interval) {
-            // A word may be lost.
+            // Requested comparisons are pending. Retry after a timeout, because a message may be lost.
             (false, _) => cx.shared.config.request_timeout,
             (true, 0) => return,
             (true, _) => Duration::from_micros(interval / 2 + cx.draw() % interval),
@@ -111,7 +113,7 @@ impl Repair {
         cx.shared.timers.set(RepairTimer::Round, at);
     }
 
-    /// A comparison is over: whoever is wanted as well comes next.
+    /// Ends the current comparison, and starts the next requested one if there is any.
     fn ended(&mut self, cx: &mut Context<'_>) {
         self.sifting = None;
         if !self.wanted.is_empty() {
@@ -129,7 +131,7 @@ impl Repair {
             self.read_sums(cx);
         }
         if self.reads_sums() {
-            // It knows too little yet to ask.
+            // The hashes are still being rebuilt, so there is nothing to compare yet.
             return;
         }
         let Some(peer) = self.next_peer(cx) else { return };
@@ -141,7 +143,7 @@ impl Repair {
         cx.send(peer, Body::Repair(RepairMessage::Compare { sums }));
     }
 
-    /// Whoever is wanted and there, or the member behind the one of the last round.
+    /// Returns a reachable requested peer, or else the member after the peer of the last round.
     fn next_peer(&mut self, cx: &Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         let there = |&node: &NodeId| node != me && cx.shared.liveness.reachable(node);
@@ -155,7 +157,7 @@ impl Repair {
         self.at_disk.values().any(|purpose| matches!(purpose, Purpose::Sums(_)))
     }
 
-    /// Reads the next piece of the first partition whose sums are not complete.
+    /// Reads the next chunk of the first partition whose Merkle hashes are incomplete.
     fn read_sums(&mut self, cx: &mut Context<'_>) {
         let me = cx.shared.me;
         let is_open = |place: &Place| {
@@ -163,17 +165,18 @@ impl Repair {
             is_home && !cx.shared.cluster.is_chain(place.0) && cx.shared.hashes.is_open(*place)
         };
         let Some(place) = cx.shared.cluster.places().find(is_open) else { return };
-        sometimes!(cx, "repair: sums are read from the disk");
+        sometimes!(cx, "repair: Merkle hashes are rebuilt from disk");
         let op = cx.shared.hashes.next_piece(place, PIECE_BYTES);
         let token = cx.store(Owner::Repair, op);
         self.at_disk.insert(token, Purpose::Sums(place));
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let purpose = self.at_disk.remove(&token).expect("storage ends what was asked for, once");
+        let purpose = self.at_disk.remove(&token).expect("storage completes each requested operation exactly once");
         let StoreOutcome::Scanned { rows, resume, at } = outcome else {
             sometimes!(cx, "repair: a partition cannot be read");
-            // Nothing is told of it any more, or each comparison would end there, and what lies behind it would never be looked at.
+            // Exclude the partition from comparisons. Otherwise each one would stop at it and never reach the later
+            // partitions.
             match purpose {
                 Purpose::Sums(place) => {
                     cx.shared.hashes.give_up(place);
@@ -201,7 +204,8 @@ impl Repair {
         match message {
             RepairMessage::Compare { sums: theirs } => {
                 let ours = sums(cx, from);
-                // What this node cannot tell of might differ, and the other may not be able to tell of it either.
+                // A partition without hashes might differ, and the peer may lack its hashes too, so matching buckets
+                // are not enough.
                 let is_whole = knows_all(cx, from);
                 let differs = |root: &Root| theirs.get(share(root.of)) != Some(&ours[share(root.of)]);
                 let answer = match is_whole && ours == theirs {
@@ -237,26 +241,29 @@ impl Repair {
         }
     }
 
-    /// The comparison that is under way has found no difference.
+    /// Records that the current comparison found no difference.
     fn found_equal(&mut self, cx: &mut Context<'_>) {
-        let &Sifting { with, began, .. } = self.sifting.as_ref().expect("it is under way");
+        let &Sifting { with, began, .. } = self.sifting.as_ref().expect("a comparison is in progress");
         self.equal.insert(with, began);
         cx.notice(RepairNotice::Equal { with });
     }
 
-    /// Homes with which this node held the same of everything, and when that was looked at.
+    /// Returns the peers whose last comparison found no difference, with the time at which it began.
     pub(crate) fn equal(&self) -> &BTreeMap<NodeId, Instant> {
         &self.equal
     }
 
     pub(crate) fn scan(&self, shared: &NodeState) {
         let is_on = shared.config.repair_interval > Duration::ZERO;
-        assert!(!is_on || shared.timers.is_set(RepairTimer::Round), "the next round will come");
+        assert!(
+            !is_on || shared.timers.is_set(RepairTimer::Round),
+            "the round timer must be set while periodic repair is enabled"
+        );
     }
 }
 
-/// The partitions that this node and a peer are homes of whose copies count, while nothing moves. What the members of a chain hold
-/// follows from the places of its updates.
+/// Returns the partitions of which this node and `peer` are both in-sync replicas, with no move in progress. Chains are
+/// excluded, because their contents follow from their update sequence numbers.
 fn common<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = Compared> + 'a {
     cx.shared.cluster.places().filter_map(move |(group, partition)| {
         let replicas = cx.shared.cluster.replicas(group, partition);
@@ -265,23 +272,23 @@ fn common<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = Compare
     })
 }
 
-/// Whether this node can tell of all that it and a peer both keep.
+/// Returns whether this node has Merkle hashes for every partition that it shares with `peer`.
 fn knows_all(cx: &Context<'_>, peer: NodeId) -> bool {
     common(cx, peer).all(|of| cx.shared.hashes.tree((of.group, of.partition)).is_some())
 }
 
-/// Which of the sums of all that two homes keep a partition goes into.
+/// Returns the index of the bucket hash that a partition contributes to.
 fn share(of: Compared) -> usize {
     usize::from(of.partition.0) % BRANCHES
 }
 
-/// All that this node and a peer both keep, in a few numbers. What one of the two cannot tell of is left out, which makes the
-/// numbers differ, and then they compare the rest.
+/// Returns the bucket hashes of all partitions shared with `peer`. A partition without hashes is omitted, so the
+/// buckets differ and the nodes go on to compare the other partitions.
 fn sums(cx: &Context<'_>, peer: NodeId) -> Vec<u64> {
     let mut sums = Vec::from([0u64; BRANCHES]);
     for Root { of, sum } in roots(cx, peer) {
         let place = u64::from(of.group.0) << 16 | u64::from(of.partition.0);
-        // Spread by odd numbers, so that equal partitions do not take each other out.
+        // Multiply by an odd constant that depends on the partition, so that equal partitions do not cancel out.
         let number = (sum ^ of.epoch.0).wrapping_mul(0x9e37_79b9_7f4a_7c15 ^ place << 1);
         let share = &mut sums[share(of)];
         *share = share.wrapping_add(number);
@@ -295,7 +302,7 @@ fn roots<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = Root> + 
     common(cx, peer).filter_map(sum)
 }
 
-/// The sums of a partition, if this node and a peer are to compare it.
+/// Returns a partition's Merkle tree, if both this node and `peer` replicate it and the epoch matches.
 fn compared<'a>(cx: &'a Context<'_>, peer: NodeId, of: Compared) -> Option<&'a crate::state::merkle::HashTree> {
     let is_known = cx.shared.cluster.groups().any(|(group, _)| group == of.group)
         && of.partition.0 < cx.shared.cluster.partitions();
@@ -304,7 +311,7 @@ fn compared<'a>(cx: &'a Context<'_>, peer: NodeId, of: Compared) -> Option<&'a c
     (are_homes && replicas.epoch == of.epoch).then(|| cx.shared.hashes.tree((of.group, of.partition)))?
 }
 
-/// Reads a piece of a partition's records.
+/// Starts a scan of the next chunk of a partition's records.
 fn scan(cx: &mut Context<'_>, of: Compared, after: Option<Bytes>) -> StoreToken {
     let range = crate::types::row::RowRange::data(of.group, of.partition);
     cx.store(Owner::Repair, StoreOp::Scan { range, after, bytes_max: PIECE_BYTES })
@@ -312,8 +319,8 @@ fn scan(cx: &mut Context<'_>, of: Compared, after: Option<Bytes>) -> StoreToken 
 
 marks! {
     "repair: a partition cannot be read",
-    "repair: sums are read from the disk",
+    "repair: Merkle hashes are rebuilt from disk",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] = &[&MARKS, &diff::MARKS];

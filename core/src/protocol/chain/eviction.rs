@@ -1,9 +1,9 @@
-//! Who is left out, who is let in again, and what the cluster is to decide of that.
+//! Chain membership decisions: proposals to exclude failed members and to readmit recovered ones.
 //!
-//! Whoever does not answer for longer than a voter waits for its leader is left out: the first of those who serve says so, or
-//! whoever stands before him and hands him updates in vain. So is whoever answers and takes far too long for an update. The
-//! cluster decides ([`crate::cluster::Step::Out`]), so two who accuse each other cannot both win, and a side that has no majority leaves
-//! nobody out.
+//! A member that does not respond for an election timeout is excluded. The proposal comes from the first live serving
+//! member, or from the predecessor whose updates go unanswered. A member that responds but takes far too long per
+//! update is excluded too. Exclusions go through the Raft log ([`ClusterStep::Out`]), so two members that accuse each
+//! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
 
 use super::Chain;
 use super::join::half;
@@ -18,19 +18,19 @@ use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// So many partitions of a member may have somebody who joins: each delays its updates for a moment.
+/// Maximum number of a member's partitions with a join in progress. Each join briefly delays that partition's updates.
 const JOIN_TOGETHER: usize = 32;
 
-/// Asks whether somebody is there, and nothing else: reads are counted from 1.
+/// The confirmation round used for liveness probes. Read rounds start at 1.
 pub(super) const IS_THERE: u64 = 0;
 
-/// Who needs so many times as long for an update as a voter waits for its leader is left out: 1.5 s by default.
+/// A member that takes this many election timeouts for one update is excluded: 1.5 s by default.
 const SLOW: u64 = 5;
-/// And is not let in again for so many times as long: half a minute.
+/// A slow member is not readmitted for this many election timeouts: 30 s by default.
 const SHUNNED_SLOW: u64 = 100;
 
 impl Chain {
-    /// Who cannot be reached, and since when; and whose words are too old to mean anything.
+    /// Updates the set of unreachable members, and expires old rejoin requests, silent heads and backoffs.
     pub(super) fn note_who_is_away(&mut self, cx: &mut Context<'_>) {
         let members: BTreeSet<NodeId> =
             self.links.values().flat_map(|link| link.members.all().collect::<Vec<_>>()).collect();
@@ -45,31 +45,32 @@ impl Chain {
         self.shunned.retain(|_, until| now < *until);
     }
 
-    /// A head does not answer.
+    /// Records that a head has not responded.
     pub(super) fn note_silence(&mut self, cx: &Context<'_>, head: NodeId) {
         let now = cx.instant();
         self.mute.entry(head).or_insert((now, now)).1 = now;
     }
 
-    /// Somebody who is no member asks this one instead of the head: is that there?
+    /// Probes the head when a non-member sends a confirmation request, which is how it reports that the head is silent.
     pub(super) fn hear_doubt(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId) {
         let Some(link) = self.links.get(&place) else { return };
         let is_outside = link.members.all().all(|member| member != from);
         if let Some(head) = link.members.head().filter(|head| is_outside && *head != cx.shared.me) {
-            sometimes!(cx, "chain: somebody doubts that the head is there");
+            sometimes!(cx, "chain: a non-member suspects the head");
             let question = ChainMessage::Confirm { of: link.of, round: IS_THERE };
             self.note_silence(cx, head);
             cx.send(head, Body::Chain(question));
         }
     }
 
-    /// A node that has stood still has heard nobody meanwhile: it cannot say how long others took.
+    /// Resets failure detection if this node was itself paused, since it cannot tell how long the others took
+    /// meanwhile.
     pub(super) fn note_delay(&mut self, cx: &mut Context<'_>) {
         let (now, patience) = (cx.instant(), cx.shared.config.election_timeout);
         if self.due.take().is_none_or(|due| now < due + Duration::from_micros(patience.as_micros() / 2)) {
             return;
         }
-        sometimes!(cx, "chain: a node has stood still itself");
+        sometimes!(cx, "chain: the local node was paused");
         self.mute.clear();
         self.away.values_mut().for_each(|since| *since = now);
         for link in self.links.values_mut() {
@@ -77,13 +78,13 @@ impl Chain {
         }
     }
 
-    /// What the cluster is to decide.
+    /// Returns the configuration change to propose, if any.
     pub(super) fn propose(&mut self, cx: &mut Context<'_>) -> Option<Change> {
         let (now, patience) = (cx.instant(), cx.shared.config.election_timeout);
         if patience == Duration::ZERO || self.proposed.is_some_and(|last| now < last + patience) {
             return None;
         }
-        // To whom nothing gets through all others seem to be gone, and what it says of them may get through.
+        // A node that receives nothing sees all others as failed, and its proposals might still get through.
         let hears = now < cx.shared.liveness.last_word() + half(patience);
         let mut joining = self.links.values().filter(|link| link.members.joins.is_some()).count();
         let (mut steps, mut shunned) = (Vec::new(), Vec::new());
@@ -96,9 +97,9 @@ impl Chain {
             };
             match (&step, link.members.joins) {
                 (Some(ClusterStep::Abort), Some(node)) => shunned.push((node, 3)),
-                // It would be as slow again.
+                // If readmitted soon, it would be just as slow.
                 (Some(ClusterStep::Out { node }), _) if is_slow(link, now, patience) => {
-                    sometimes!(cx, "chain: a member is there, and too slow");
+                    sometimes!(cx, "chain: a member responds but is too slow");
                     shunned.push((*node, SHUNNED_SLOW));
                 }
                 _ => {}
@@ -127,7 +128,7 @@ impl Chain {
         if link.failing.is_some_and(|since| now >= since + patience) || cx.shared.lost.contains_key(&place) {
             return has_others.then_some(ClusterStep::Out { node: me });
         }
-        // A process that is stopped stays connected.
+        // A stopped process stays connected, so check for silence as well as unreachability.
         let is_gone = |node: &NodeId| {
             let since = [self.away.get(node), self.mute.get(node).map(|(first, _)| first)];
             since.into_iter().flatten().any(|since| now >= *since + patience)
@@ -137,7 +138,7 @@ impl Chain {
         {
             return Some(without(gone));
         }
-        // Whoever stands behind this member does not answer, though it may be connected.
+        // The successor does not respond, although it may be connected.
         let next = link.members.behind(me).filter(|_| link.stored > link.committed);
         if let Some(next) = next.filter(|_| now >= link.heard + patience || is_slow(link, now, patience)) {
             return Some(without(next));
@@ -154,8 +155,8 @@ impl Chain {
     }
 }
 
-/// Whether the member behind this one answers, and takes far too long for an update. One that is silent is gone, and welcome as soon
-/// as it is back.
+/// Returns whether the successor responds but takes far too long for an update. A silent one counts as failed instead,
+/// and is readmitted as soon as it returns.
 fn is_slow(link: &Link, now: Instant, patience: Duration) -> bool {
     let lags = link.lags.is_some_and(|(_, since)| now >= since + times(patience, SLOW));
     lags && now < link.heard + patience
@@ -166,7 +167,7 @@ fn times(span: Duration, count: u64) -> Duration {
 }
 
 marks! {
-    "chain: a member is there, and too slow",
-    "chain: a node has stood still itself",
-    "chain: somebody doubts that the head is there",
+    "chain: a member responds but is too slow",
+    "chain: the local node was paused",
+    "chain: a non-member suspects the head",
 }

@@ -1,11 +1,11 @@
-//! The head: it gives each request its place, and says what comes of it.
+//! The chain head: assigns each write a sequence number and evaluates its condition.
 //!
-//! A notary with one book. Requests are entered in the order in which he takes them, each with its verdict, and what he has
-//! entered he judges no more. Who must know what a key holds waits until that is looked up, and whoever wants the same key waits
-//! behind him; all others go past.
+//! Requests are sequenced in the order in which the head accepts them, and a result is never re-evaluated. A request
+//! that depends on the key's current value waits for that read, and later requests for the same key queue behind it.
+//! Requests for other keys proceed.
 //!
-//! A request that comes again finds its entry, here or at whoever is the head after this one: the entries went down the chain. What
-//! is older than the entries that are kept may have been carried out, and is not carried out again.
+//! A retry is matched to its earlier update, on this head or any later one, because updates propagate down the chain. A
+//! request that is older than the retained stubs may have been applied, and is not applied again.
 
 use super::link::{Held, Known, Link, Order, Stage};
 use super::read::held_in;
@@ -23,12 +23,12 @@ use crate::types::row::Row;
 use crate::types::version::{Content, Version};
 
 impl Chain {
-    /// A coordinator wants something done.
+    /// Handles a write request from a coordinator.
     pub(super) fn order(&mut self, cx: &mut Context<'_>, place: Place, key: Key, order: Order) {
         let me = cx.shared.me;
         let open = self.links.get_mut(&place).filter(|link| link.stage == Stage::Open);
         let Some(link) = open.filter(|link| link.members.head() == Some(me)) else {
-            // Whoever asks looks for the head again.
+            // This node is not the serving head; the coordinator will look up the head again.
             return Self::be_there(cx, place, order.from);
         };
         match link.known(&order, &key) {
@@ -41,7 +41,7 @@ impl Chain {
         }
         let bytes = order.attempt.bytes() + key.bytes().len();
         if self.bytes + bytes > cx.shared.config.waiting_bytes_max {
-            // It is asked again, and by then there may be room.
+            // The coordinator retries, and by then there may be space.
             return Self::be_there(cx, place, order.from);
         }
         let waiting = link.looking.entry(key.clone()).or_default();
@@ -51,34 +51,34 @@ impl Chain {
         }
     }
 
-    /// A request that has its place already.
+    /// Handles a retry of a request that already has a sequence number.
     fn answer_again(cx: &mut Context<'_>, link: &mut Link, order: &Order, verdict: Verdict) {
         let place = verdict.version.hlc.as_ticks();
         if place <= link.committed {
-            sometimes!(cx, "chain: a request comes again after it was carried out");
-            sometimes!(cx, order.named.is_some(), "chain: a client asks again for what was carried out");
+            sometimes!(cx, "chain: a request is retried after it committed");
+            sometimes!(cx, order.named.is_some(), "chain: a client retries a request id that has committed");
             let answer = answer_of(verdict, None);
             return Self::answer(cx, order.from, order.once, answer);
         }
-        let held = link.updates.get_mut(&place).expect("it is not committed");
+        let held = link.updates.get_mut(&place).expect("an uncommitted update is still in memory");
         let asks = (order.from, order.once);
         if held.update.once != order.once {
             if !held.also.contains(&asks) {
                 held.also.push(asks);
             }
         } else if held.asked_by.is_none() {
-            sometimes!(cx, "chain: another head has given a request its place");
+            sometimes!(cx, "chain: a retried request was sequenced by an earlier head");
             held.asked_by = Some((order.from, None));
         }
         Self::be_there(cx, (link.of.group, link.of.partition), order.from);
     }
 
-    /// Whoever asks again wants to know at least whether anybody is there.
+    /// Tells a coordinator that this node is alive, and at which epoch, when there is no result to send.
     fn be_there(cx: &mut Context<'_>, place: Place, to: NodeId) {
         cx.send(to, Body::Chain(ChainMessage::Behind { of: chain_id(&cx.shared.cluster, place) }));
     }
 
-    /// It is known what a key holds, or cannot be.
+    /// Handles completion of the read of a key's current value, successful or not.
     pub(super) fn on_looked(&mut self, cx: &mut Context<'_>, place: Place, key: Key, outcome: StoreOutcome) {
         match held_in(outcome) {
             Ok(held) => self.go_on(cx, place, key, Some(held)),
@@ -86,11 +86,11 @@ impl Chain {
         }
     }
 
-    /// Gives all who wait for a key their places, as far as it is known what it holds.
+    /// Sequences the requests queued for a key, until one needs a read of the current value.
     fn go_on(&mut self, cx: &mut Context<'_>, place: Place, key: Key, mut found: Option<Option<(Version, Content)>>) {
         loop {
-            let link = self.links.get_mut(&place).expect("seen by the caller");
-            let waiting = link.looking.get_mut(&key).expect("somebody waits");
+            let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+            let waiting = link.looking.get_mut(&key).expect("the key has queued requests");
             let Some(order) = waiting.front() else {
                 link.looking.remove(&key);
                 return;
@@ -103,8 +103,8 @@ impl Chain {
                 self.storing.insert(token, (Asking { place, born }, Storing::Look(key)));
                 return;
             }
-            let waiting = link.looking.get_mut(&key).expect("seen above");
-            let order = waiting.pop_front().expect("seen above");
+            let waiting = link.looking.get_mut(&key).expect("checked above");
+            let order = waiting.pop_front().expect("checked above");
             self.give_place(cx, place, &key, order, held.clone());
             found = held;
         }
@@ -118,13 +118,13 @@ impl Chain {
         order: Order,
         held: Option<Option<(Version, Content)>>,
     ) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let version = Update::version_at(link.last() + 1, cx.actor(), link.of.epoch);
         let Order { from, once, named, attempt } = order;
         let known = held.as_ref().and_then(Option::as_ref);
         let content = attempt.on(known, cx.shared.config.value_bytes_max);
         let is_met = content.is_some();
-        sometimes!(cx, !is_met, "chain: a condition does not hold");
+        sometimes!(cx, !is_met, "chain: a condition fails");
         let there = held.filter(|_| attempt.tells).map(|held| match held {
             Some((version, Content::Value(value))) => There { version, value: Some(value) },
             Some((version, Content::Tombstone)) => There { version, value: None },
@@ -135,7 +135,7 @@ impl Chain {
         self.take(cx, place, update, Some((from, there)));
     }
 
-    /// Tells coordinators what came of their request.
+    /// Sends a committed update's result to all coordinators waiting for it.
     pub(super) fn answer_done(cx: &mut Context<'_>, held: &mut Held) {
         let verdict = Verdict::of(&held.update);
         if let Some((to, there)) = held.asked_by.take() {
@@ -155,8 +155,8 @@ fn answer_of(Verdict { version, is_met }: Verdict, there: Option<There>) -> Chai
 }
 
 marks! {
-    "chain: a client asks again for what was carried out",
-    "chain: a condition does not hold",
-    "chain: a request comes again after it was carried out",
-    "chain: another head has given a request its place",
+    "chain: a client retries a request id that has committed",
+    "chain: a condition fails",
+    "chain: a request is retried after it committed",
+    "chain: a retried request was sequenced by an earlier head",
 }

@@ -1,12 +1,14 @@
-//! Who comes back, and what he lacks.
+//! Rejoining a chain: an excluded replica catches up and becomes the new tail.
 //!
-//! A home that is out knocks at the last member that serves. That one proposes that it joins: from then on every update waits for
-//! it, though nothing is read there. It drops what it had taken and never saw committed, since others may have gone on without it;
-//! what is among its data was committed, and stays. Then it asks the same member for whatever was written since. Updates that are
-//! on their way meanwhile come behind a place, the *base*, and everything before is among the rows. Once it has all, it serves: those
-//! updates too that the other member held when it was asked, since they may have been acknowledged before all were started anew.
+//! An excluded replica sends a rejoin request to the last serving member, which proposes that it joins. From then on
+//! every update waits for the joiner, although it serves no reads yet. The joiner drops the updates that it never saw
+//! committed, since the chain may have continued without them; its data rows contain only committed updates and stay.
+//! It then fetches everything written since from the same member. The fetched rows cover all updates up to a sequence
+//! number, the *base*; later updates arrive through the chain. The joiner starts serving once it has all rows and every
+//! update that its predecessor held when it was asked, since those may have been acknowledged before all members
+//! restarted.
 //!
-//! Source: the order of these steps is that of van Renesse and Schneider, section 3.3, for a new tail.
+//! Source: the order of steps is that for adding a tail in van Renesse and Schneider, section 3.3.
 
 use super::link::{Joining, Link, NextPage, OnDisk, Stage};
 use super::{Asking, Chain, Storing, page_steps};
@@ -27,11 +29,12 @@ use crate::types::version::Record;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// So many partitions are knocked for at a time, in turn: no more could join together, and there may be thousands.
+/// Maximum number of partitions to send rejoin requests for at once, round-robin. There may be thousands, and no more
+/// than this could join concurrently.
 const KNOCKS_TOGETHER: usize = 64;
 
 impl Chain {
-    /// The homes of some partitions are others now, or stand otherwise.
+    /// Handles a change to the replica sets or replica states of some partitions.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<Place>) {
         for &place in partitions {
             if !cx.shared.cluster.is_chain(place.0) {
@@ -45,7 +48,7 @@ impl Chain {
         self.look_later(cx);
     }
 
-    /// This node's part in a chain, under its present epoch.
+    /// Updates this node's role in a partition's chain to match the current epoch.
     pub(super) fn adopt(&mut self, shared: &NodeState, place: Place, now: Instant) {
         let replicas = shared.cluster.replicas(place.0, place.1);
         let (members, home) = (replicas.chain(), replicas.home(shared.me));
@@ -64,7 +67,7 @@ impl Chain {
                 let serves = link.members.serving.contains(&shared.me);
                 match &link.stage {
                     Stage::Joining(_) if serves && link.is_whole() => link.stage = Stage::Open,
-                    // Others know no more of what it was brought under an epoch that is over.
+                    // Catch-up progress from an earlier epoch is no longer valid.
                     Stage::Joining(_) => self.renew(place, now),
                     Stage::Opening | Stage::Open | Stage::Damaged => {}
                 }
@@ -78,7 +81,7 @@ impl Chain {
         }
     }
 
-    /// Reads a copy from the disk once more.
+    /// Replaces a link with a new instance, to be reloaded from disk.
     fn renew(&mut self, place: Place, now: Instant) {
         self.born += 1;
         let Link { life, of, members, .. } = &self.links[&place];
@@ -94,7 +97,7 @@ impl Chain {
         self.bytes -= before.map_or(0, |link| link.held_bytes);
     }
 
-    /// Goes on under an epoch: reads what a new copy has taken, or hands on what it holds.
+    /// Resumes work in a new epoch: loads a new link from disk, or forwards the uncommitted updates of an open one.
     fn begin(&mut self, cx: &mut Context<'_>, place: Place) {
         let Some(link) = self.links.get_mut(&place) else { return };
         match &link.stage {
@@ -111,13 +114,13 @@ impl Chain {
 
     fn open(&mut self, cx: &mut Context<'_>, place: Place, after: Option<bytes::Bytes>) {
         if cx.shared.clearing == Some(place) {
-            // It was given away and is back: what is left of the old copy goes in a moment, and is opened after that.
-            sometimes!(cx, "joining: a partition is back before the old copy is gone");
+            // The partition moved away and back. Open it after cleanup has finished deleting the old copy.
+            sometimes!(cx, "joining: a partition moves back before its old copy is deleted");
             return;
         }
         if cx.shared.lost.contains_key(&place) && self.links[&place].members.serving != [cx.shared.me] {
-            // The others do without what is left here, and bring all of it once it counts no more.
-            sometimes!(cx, "joining: a disk has lost something of a chain");
+            // The other members exclude this damaged copy and then stream the whole partition to it.
+            sometimes!(cx, "joining: a chain replica has lost rows");
             return;
         }
         let op = StoreOp::Scan { range: updates(place.0, place.1), after, bytes_max: SCAN_BYTES_MAX };
@@ -125,10 +128,10 @@ impl Chain {
         self.storing.insert(token, (Asking { place, born: self.links[&place].born }, Storing::Open));
     }
 
-    /// Some of what this disk has taken was read.
+    /// Handles one scanned chunk of the update log.
     pub(super) fn on_opened(&mut self, cx: &mut Context<'_>, place: Place, outcome: StoreOutcome) {
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.damaged(cx, place) };
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let before = link.held_bytes;
         let mut gap = None;
         for (name, value) in rows {
@@ -147,9 +150,9 @@ impl Chain {
                 }
                 (Some(at), _, Some(update)) if at == update.place() && at == link.last() + 1 && gap.is_none() => {
                     link.take(update, None);
-                    link.updates.get_mut(&at).expect("taken just now").disk = OnDisk::Has;
+                    link.updates.get_mut(&at).expect("the update was just inserted").disk = OnDisk::Has;
                 }
-                // One before it was never written, so nobody else has it.
+                // An earlier update was never written, so this one was never forwarded.
                 (Some(at), _, Some(update)) if at == update.place() => gap = gap.or(Some(link.last())),
                 _ => return self.damaged(cx, place),
             }
@@ -163,7 +166,7 @@ impl Chain {
         }
     }
 
-    /// Updates behind a place go.
+    /// Deletes the updates after sequence number `from`.
     fn clear(&mut self, cx: &mut Context<'_>, place: Place, from: u64) {
         let range = updates(place.0, place.1);
         let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max: SCAN_BYTES_MAX };
@@ -176,21 +179,23 @@ impl Chain {
             StoreOutcome::Applied { done: Several { first: Done::Cleared { resume: Some(_) }, .. }, .. } => {
                 self.clear(cx, place, from);
             }
-            StoreOutcome::Applied { .. } => match &mut self.links.get_mut(&place).expect("seen by the caller").stage {
-                Stage::Joining(joining) => joining.is_cleared = true,
-                _ => self.opened(cx, place),
-            },
+            StoreOutcome::Applied { .. } => {
+                match &mut self.links.get_mut(&place).expect("the caller has checked that the link exists").stage {
+                    Stage::Joining(joining) => joining.is_cleared = true,
+                    _ => self.opened(cx, place),
+                }
+            }
             _ => self.damaged(cx, place),
         }
     }
 
-    /// All that this disk has taken was read.
+    /// Starts serving or joining, now that the whole update log has been loaded.
     fn opened(&mut self, cx: &mut Context<'_>, place: Place) {
         let me = cx.shared.me;
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         if link.members.serving.contains(&me) {
             link.stage = Stage::Open;
-            // Of a partition that nobody has written nothing can be on its way.
+            // A partition that was never written has no updates in flight.
             if link.last() > 0 {
                 self.ready(cx, place);
             }
@@ -198,12 +203,12 @@ impl Chain {
         }
         let above = link.page.lacks.unwrap_or(link.page.settled);
         let is_based = link.page.joined == link.of.epoch;
-        sometimes!(cx, is_based, "joining: somebody starts anew while it joins");
+        sometimes!(cx, is_based, "joining: a node restarts while joining");
         link.stage = Stage::Joining(Joining { above, is_cleared: is_based, is_based, ..Joining::default() });
         if is_based {
             return self.ready(cx, place);
         }
-        // Nobody has seen the last updates committed here; what came of them, the others know.
+        // The latest updates were never seen committed here; the other members know their outcome.
         self.bytes -= link.held_bytes;
         link.drop_updates();
         self.clear(cx, place, 0);
@@ -216,7 +221,7 @@ impl Chain {
         }
     }
 
-    /// Somebody who joins wants what he lacks.
+    /// Handles a joining member's request for the rows that it missed.
     pub(super) fn on_fetch(
         &mut self,
         cx: &mut Context<'_>,
@@ -234,15 +239,15 @@ impl Chain {
         link.heard = cx.instant();
         link.fetched = Some((from, above, after));
         if link.page.settled < link.committed {
-            // What everybody has must be among the data first.
+            // Committed updates must be applied to the data rows before the scan.
             return self.settle(cx, place);
         }
         self.go_on_fetching(cx, place);
     }
 
-    /// Reads for somebody who joins, once everything is among the data that everybody has.
+    /// Scans rows for a joining member, once all committed updates have been applied.
     pub(super) fn go_on_fetching(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         if link.page.settled < link.committed && link.fetched.is_some() {
             return self.settle(cx, place);
         }
@@ -265,13 +270,13 @@ impl Chain {
     ) {
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else { return self.damaged(cx, place) };
         let link = &self.links[&place];
-        let key = |bytes| Key::new(bytes).expect("it is that of a record");
+        let key = |bytes| Key::new(bytes).expect("a data row has a valid key");
         let lacks = |record: &Record| record.summary().newest().hlc.as_ticks() > above;
         let rows = rows.into_iter().filter_map(|(name, value)| Some((key(name), value.into_record()?)));
         let rows: Vec<(Key, Record)> = rows.filter(|(_, record)| lacks(record)).collect();
         let mut forgotten: Forgotten = link.page.forgotten.clone();
         link.remembered().for_each(|once| forget(&mut forgotten, once));
-        // Whoever asks for more has these.
+        // The client table is sent only with the first chunk.
         let clients = if after.is_none() { link.clients.all() } else { Vec::new() };
         let (settled, stored, strangers) = (link.page.settled, link.stored, link.page.strangers.clone());
         let base = Base { settled, stored, forgotten, strangers, clients };
@@ -279,7 +284,7 @@ impl Chain {
         cx.send(to, Body::Chain(ChainMessage::Rows { of, after, rows, resume, base }));
     }
 
-    /// The member before this one brings what was written meanwhile.
+    /// Handles a chunk of missed rows from the predecessor.
     pub(super) fn on_rows(
         &mut self,
         cx: &mut Context<'_>,
@@ -294,7 +299,7 @@ impl Chain {
             return;
         };
         let Stage::Joining(joining) = &mut link.stage else { return };
-        // One answer is taken for each question.
+        // Accept only one reply per request.
         if joining.after != after || joining.has_all || joining.asked.take().is_none() {
             return;
         }
@@ -318,10 +323,10 @@ impl Chain {
         self.storing.insert(token, (Asking { place, born }, Storing::Rows { resume, has_page }));
     }
 
-    /// From here on this member takes updates.
+    /// Handles completion of the base checkpoint's write. From then on this member accepts updates.
     pub(super) fn on_base(&mut self, cx: &mut Context<'_>, place: Place, failed: Option<StoreError>) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
-        let NextPage { page, clients } = link.next_page.take().expect("it was to be written");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+        let NextPage { page, clients } = link.next_page.take().expect("a checkpoint write was in flight");
         let Stage::Joining(joining) = &mut link.stage else { return };
         if failed.is_none() {
             joining.is_based = true;
@@ -338,11 +343,11 @@ impl Chain {
         resume: Option<Key>,
         failed: Option<StoreError>,
     ) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         if let Stage::Joining(joining) = &mut link.stage {
             joining.is_writing = false;
             if failed.is_some() {
-                // It asks for the same once more, but not at once: the disk may be full.
+                // Fetch the same chunk again, after a delay, because the disk may be full.
                 (joining.asked, joining.patience) = (Some(cx.instant()), cx.shared.config.resend_interval);
                 return;
             }
@@ -351,7 +356,7 @@ impl Chain {
         self.look_at(cx, place);
     }
 
-    /// Time has passed: whoever is silent is asked again, and what the cluster is to decide comes back.
+    /// Runs the periodic check, which resends to silent peers. Returns the configuration change to propose, if any.
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -359,7 +364,7 @@ impl Chain {
         counts: bool,
     ) -> Option<Change> {
         self.note_delay(cx);
-        // Who counts no more is asked nothing new, and answers all the same who has asked before.
+        // A node that is not serving sends no more requests, but still completes the open ones.
         self.look_at_requests(cx, counts);
         if !counts {
             self.look_soon(cx);
@@ -376,14 +381,15 @@ impl Chain {
         change
     }
 
-    /// Whatever is left to do for a copy.
+    /// Does the pending work of one link.
     fn look_at(&mut self, cx: &mut Context<'_>, place: Place) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        let link = self.links.get_mut(&place).expect("it is there");
+        let link = self.links.get_mut(&place).expect("the link exists");
         let of = link.of;
         let serves = link.members.serving.contains(&cx.shared.me);
         match &mut link.stage {
-            // Nobody leaves out who does not serve. Its disk may have been full for a moment.
+            // A member that is not serving is never excluded, so it retries itself. Its disk may have been full only
+            // briefly.
             Stage::Damaged
                 if !serves && link.failing.is_none_or(|since| now >= since + cx.shared.config.election_timeout) =>
             {
@@ -408,44 +414,44 @@ impl Chain {
             }
             _ => {}
         }
-        let link = self.links.get_mut(&place).expect("it is there");
+        let link = self.links.get_mut(&place).expect("the link exists");
         if matches!(link.stage, Stage::Opening | Stage::Damaged) {
             return;
         }
         link.take_failed().into_iter().for_each(|at| self.write(cx, place, at));
-        let link = self.links.get_mut(&place).expect("it is there");
+        let link = self.links.get_mut(&place).expect("the link exists");
         let committed = link.committed;
         if now >= link.again {
             link.again = now + resend;
             Self::confirm_again(cx, link);
             if link.stored > committed {
-                sometimes!(cx, "chain: updates are sent again");
+                sometimes!(cx, "chain: updates are resent");
                 let from = committed.max(link.has);
                 self.hand_on(cx, place, from);
             }
         } else if link.stored > committed && now >= link.heard + half(cx.shared.config.election_timeout) {
-            // Is anybody there?
+            // Probe the silent successor by resending one update.
             let next = link.members.behind(cx.shared.me).zip(link.updates.get(&(committed + 1)));
             if let Some((next, held)) = next {
                 cx.send(next, Body::Chain(ChainMessage::Append { of, update: held.update.clone() }));
             }
         }
-        self.links.get_mut(&place).expect("it is there").note_lag(now);
+        self.links.get_mut(&place).expect("the link exists").note_lag(now);
         self.complete(cx, place);
     }
 
-    /// Somebody who joins has everything, and writes that down.
+    /// Persists that a joining member has caught up, if it has.
     fn complete(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("it is there");
+        let link = self.links.get_mut(&place).expect("the link exists");
         if link.has_joined() && link.page.lacks.is_some() && link.next_page.is_none() {
             let next = NextPage { page: Page { lacks: None, ..link.page.clone() }, ..NextPage::default() };
-            let steps = Several::of(page_steps(link.of, &next).collect()).expect("a page is a step");
+            let steps = Several::of(page_steps(link.of, &next).collect()).expect("a checkpoint has at least one step");
             link.next_page = Some(next);
             self.write_page(cx, place, steps);
         }
     }
 
-    /// Whoever is out asks to be let in again.
+    /// Sends rejoin requests for the chains that this node is excluded from.
     fn knock(&mut self, cx: &mut Context<'_>) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         if self.knocked.is_some_and(|last| now < last + resend) {
@@ -472,8 +478,8 @@ pub(super) fn half(span: Duration) -> Duration {
 }
 
 marks! {
-    "chain: updates are sent again",
-    "joining: a disk has lost something of a chain",
-    "joining: a partition is back before the old copy is gone",
-    "joining: somebody starts anew while it joins",
+    "chain: updates are resent",
+    "joining: a chain replica has lost rows",
+    "joining: a partition moves back before its old copy is deleted",
+    "joining: a node restarts while joining",
 }

@@ -1,4 +1,4 @@
-//! One member's copy of a partition: the updates that it has taken and that are not among the data yet.
+//! A chain link: one member's replica of a partition, with the updates that it has accepted but not yet applied.
 
 use super::read_queue::Reading;
 use crate::cluster::ChainMembers;
@@ -12,133 +12,135 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// So many bytes of updates that came before their turn are kept; whoever sent them sends them again.
+/// Maximum bytes of out-of-order updates buffered. Further ones are dropped, and the predecessor resends them.
 const EARLY_BYTES_MAX: usize = 4 << 20;
 
-/// So many updates that everybody has may wait until they come to the data, and so many bytes.
+/// Committed updates are applied in batches, once this many (or `UNAPPLIED_BYTES_MAX` bytes) have accumulated.
 const UNSETTLED_MAX: u64 = 32;
 const UNSETTLED_BYTES_MAX: usize = 64 << 10;
 
-/// See the module's page.
+/// This node's replica of one chain partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Link {
-    /// Tells it from the one before it at the same place: what storage was asked for by that one says nothing of this.
+    /// Distinguishes this link from earlier ones for the same partition, whose storage completions must be ignored.
     pub(super) born: u64,
-    /// The replica life of the copy.
+    /// The replica's generation.
     pub(super) life: Epoch,
     pub(super) of: ChainId,
     pub(super) members: ChainMembers,
     pub(super) stage: Stage,
-    /// As it stands on the disk.
+    /// The checkpoint on disk.
     pub(super) page: Page,
-    /// What clients have named that is among the data.
+    /// The deduplication table of the applied updates.
     pub(super) clients: Clients,
-    /// As both will, once the operation has ended that writes it: there is one at a time.
+    /// The checkpoint and table changes being written. At most one such write is in flight.
     pub(super) next_page: Option<NextPage>,
-    /// Everybody has all updates up to here.
+    /// All members have the updates up to this sequence number.
     pub(super) committed: u64,
-    /// All updates up to here are on this disk.
+    /// All updates up to this sequence number are on the local disk.
     pub(super) stored: u64,
-    /// Those behind `page.settled`, without a gap.
+    /// The unapplied updates: those after the checkpoint, without gaps.
     pub(super) updates: BTreeMap<u64, Held>,
-    /// Bytes of these.
+    /// Total bytes of `updates`.
     pub(super) held_bytes: usize,
-    /// Of each key among them that one changes, the last that does.
+    /// For each key that `updates` changes, the sequence number of its latest change.
     newest: BTreeMap<Key, u64>,
-    /// What came of the last requests, those among `updates` too.
+    /// The results of recent requests, including those in `updates`.
     requests: BTreeMap<RequestId, Verdict>,
-    /// Those among `updates` that a client has named.
+    /// The results of the entries in `updates` that have a client-chosen id.
     named: BTreeMap<Named, Verdict>,
-    /// The same by their places.
+    /// The ids in `requests`, by sequence number.
     places: BTreeMap<u64, RequestId>,
-    /// What came before its turn.
+    /// Updates that arrived out of order.
     early: BTreeMap<u64, Update>,
     early_bytes: usize,
-    /// Requests that wait until it is known what a key holds; in the order in which they came.
+    /// Requests waiting for a read of their key, in arrival order.
     pub(super) looking: BTreeMap<Key, VecDeque<Order>>,
     pub(super) reading: Reading,
-    /// When the member behind this one was last heard, or last given something while nothing was open.
+    /// When the successor last responded, or was last sent an update while none was outstanding.
     pub(super) heard: Instant,
-    /// The last update that it was given, and the last that it has said to have.
+    /// The last update sent to the successor. The next field is the last one that it reported receiving.
     pub(super) handed: u64,
     pub(super) has: u64,
-    /// Up to where it has them on its disk, as it says.
+    /// The last update that the successor reported as durable.
     pub(super) theirs: u64,
-    /// The first update that it lacks there though this disk has it, and since when.
+    /// The first update that is durable here but not on the successor, and since when.
     pub(super) lags: Option<(u64, Instant)>,
-    /// When it is given again what is not committed.
+    /// When to resend the uncommitted updates.
     pub(super) again: Instant,
-    /// When something last came to the data.
+    /// When updates were last applied to the data rows.
     pub(super) settled_at: Instant,
-    /// Since when this disk has not taken an update.
+    /// Since when update writes have been failing on the local disk.
     pub(super) failing: Option<Instant>,
-    /// Who joins behind this member, and what he wants next: written behind a place, of keys behind one.
+    /// The pending fetch of a joining successor: its id, the sequence number above which it needs writes, and the key
+    /// to resume after.
     pub(super) fetched: Option<(NodeId, u64, Option<Key>)>,
 }
 
-/// How far a copy is.
+/// The state of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
-    /// It is read from the disk what it has taken.
+    /// The update log is being loaded from disk.
     Opening,
-    /// It lacks what was written while it was away.
+    /// The replica is fetching the writes that it missed.
     Joining(Joining),
-    /// It holds everything that was acknowledged.
+    /// The replica has every acknowledged update.
     Open,
-    /// Something of it cannot be read.
+    /// Part of the replica is unreadable.
     Damaged,
 }
 
-/// How far somebody who joins has come.
+/// The progress of a joining replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Joining {
-    /// It has all that was written up to here.
+    /// The replica has all writes up to this sequence number.
     pub(super) above: u64,
-    /// What it had taken, and never saw committed, is gone.
+    /// Whether the updates that it never saw committed have been deleted.
     pub(super) is_cleared: bool,
-    /// It takes updates: those before are among the rows that it is brought.
+    /// Whether the base checkpoint is durable, so that it accepts updates. Earlier updates are covered by the fetched
+    /// rows.
     pub(super) is_based: bool,
-    /// Everything up to this key was brought; all, if `has_all`.
+    /// The last key fetched. `has_all_rows` is set after the final chunk.
     pub(super) after: Option<Key>,
     pub(super) has_all: bool,
-    /// It must have all updates up to here before it serves.
+    /// The replica must have all updates up to this sequence number before it serves.
     pub(super) until: u64,
-    /// When it has asked for more, unless that has come.
+    /// The send time of the outstanding fetch request, if any.
     pub(super) asked: Option<Instant>,
-    /// So long it waits for that until it asks again: longer each time, since whoever is asked may have too much to do.
+    /// The wait before the fetch is resent. It grows with each retry, since the predecessor may be overloaded.
     pub(super) patience: Duration,
-    /// What has come is being written.
+    /// Whether a fetched chunk is being written.
     pub(super) is_writing: bool,
 }
 
-/// An update on its way.
+/// An update that has not been applied yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Held {
     pub(super) update: Update,
     pub(super) disk: OnDisk,
-    /// At the head: who waits for the answer, and what was there before.
+    /// On the head: the coordinator waiting for the result, and the key's previous state.
     pub(super) asked_by: Option<(NodeId, Option<There>)>,
-    /// Whoever else has asked for it by the name that its client gave it, and under which request.
+    /// Other coordinators that sent the same client-chosen id, with their request ids.
     pub(super) also: Vec<(NodeId, RequestId)>,
 }
 
-/// Whether this disk has an update.
+/// The state of an update's write to the local disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum OnDisk {
     Writing,
     Has,
-    /// It is to be written once more.
+    /// The write failed and must be retried.
     Failed,
 }
 
-/// A page that is being written, and what changes with it.
+/// A checkpoint being written, with the accompanying changes to the deduplication table.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct NextPage {
     pub(super) page: Page,
     pub(super) clients: ClientChanges,
 }
 
-/// A request that has no place yet.
+/// A write request that has no sequence number yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Order {
     pub(super) from: NodeId,
@@ -147,16 +149,16 @@ pub(super) struct Order {
     pub(super) attempt: Attempt,
 }
 
-/// What is known of a request that comes.
+/// The status of an incoming request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Known {
-    /// It was never heard of.
+    /// It has not been seen before.
     New,
-    /// It waits for its place.
+    /// It is waiting for a sequence number.
     Waits,
-    /// It has one.
+    /// It has been sequenced, with this result.
     Ordered(Verdict),
-    /// It may have had one: nobody remembers.
+    /// It may have been sequenced, but its result has been evicted.
     Forgotten,
 }
 
@@ -195,15 +197,15 @@ impl Link {
         }
     }
 
-    /// The place of the last update that it has taken.
+    /// Returns the sequence number of the last accepted update.
     pub(super) fn last(&self) -> u64 {
         self.updates.last_key_value().map_or(self.page.settled, |(place, _)| *place)
     }
 
-    /// Takes the next update.
+    /// Appends the next update.
     pub(super) fn take(&mut self, update: Update, asked_by: Option<(NodeId, Option<There>)>) {
         let place = update.place();
-        assert!(place == self.last() + 1, "updates have no gap");
+        assert!(place == self.last() + 1, "updates must be consecutive");
         self.remember(&update);
         self.named.extend(update.named.map(|named| (named, Verdict::of(&update))));
         if update.content.is_some() {
@@ -213,13 +215,14 @@ impl Link {
         self.updates.insert(place, Held { update, disk: OnDisk::Writing, asked_by, also: Vec::new() });
     }
 
-    /// Remembers what came of a request.
+    /// Records a request's result for deduplication.
     pub(super) fn remember(&mut self, update: &Update) {
         self.requests.insert(update.once, Verdict::of(update));
         self.places.insert(update.place(), update.once);
     }
 
-    /// Updates from elsewhere that have their turn now, given one that came; nothing where others are missing before it.
+    /// Returns an incoming update if it is the next in sequence. Otherwise buffers it, space permitting, and returns
+    /// `None`.
     pub(super) fn in_turn(&mut self, update: Update) -> Option<Update> {
         let place = update.place();
         if place == self.last() + 1 {
@@ -234,7 +237,7 @@ impl Link {
         None
     }
 
-    /// The next one, if it came before its turn.
+    /// Removes and returns the next update in sequence, if it is buffered.
     pub(super) fn next_early(&mut self) -> Option<Update> {
         let last = self.last();
         while let Some(entry) = self.early.first_entry().filter(|entry| *entry.key() <= last + 1) {
@@ -247,12 +250,12 @@ impl Link {
         None
     }
 
-    /// Whoever stands before this member may be another one.
+    /// Discards the out-of-order updates, because the predecessor may have changed.
     pub(super) fn forget_early(&mut self) {
         (self.early_bytes, self.early) = (0, BTreeMap::new());
     }
 
-    /// What is known of a request.
+    /// Looks up the status of a request.
     pub(super) fn known(&self, Order { once, named, .. }: &Order, key: &Key) -> Known {
         let in_flight = named.as_ref().and_then(|named| self.named.get(named));
         if let Some(verdict) = self.requests.get(once).or(in_flight) {
@@ -274,12 +277,12 @@ impl Link {
         }
     }
 
-    /// The last update that changes a key, if it is not among the data yet.
+    /// Returns the latest unapplied update that changes a key.
     pub(super) fn newest(&self, key: &Key) -> Option<&Update> {
         self.newest.get(key).map(|place| &self.updates[place].update)
     }
 
-    /// The same of those that everybody has.
+    /// Returns the latest committed but unapplied update that changes a key.
     pub(super) fn newest_committed(&self, key: &Key) -> Option<&Update> {
         let last = *self.newest.get(key)?;
         if last <= self.committed {
@@ -289,8 +292,8 @@ impl Link {
         self.updates.range(..=self.committed).rev().map(|(_, held)| &held.update).find(of_key)
     }
 
-    /// Whether each key with a pending update exists. An update that is not known here to be committed may have been
-    /// acknowledged already or may never be, so an uncommitted write counts and an uncommitted delete does not.
+    /// Returns whether each key with a pending update exists. An update that is not known here to be committed may have
+    /// been acknowledged already or may never be, so an uncommitted write counts and an uncommitted delete does not.
     pub(super) fn unapplied_keys(&self) -> BTreeMap<Key, bool> {
         let changes = self.updates.iter().filter_map(|(place, Held { update, .. })| {
             let exists = matches!(update.content.as_ref()?, Content::Value(_));
@@ -302,17 +305,18 @@ impl Link {
         keys
     }
 
-    /// What a key holds by an update.
+    /// Returns the version and content that an update writes, if any.
     pub(super) fn held_by(update: &Update) -> Option<(Version, Content)> {
         update.content.clone().map(|content| (update.version, content))
     }
 
-    /// Whether so much is not among the data yet that the next write takes it there; what is less waits, so that one page does for many.
+    /// Returns whether enough updates have accumulated for the next write to apply them. Batching lets one checkpoint
+    /// cover many updates.
     pub(super) fn is_much_unsettled(&self) -> bool {
         self.committed - self.page.settled >= UNSETTLED_MAX || self.held_bytes >= UNSETTLED_BYTES_MAX
     }
 
-    /// The page as it will be once everything up to a place is among the data.
+    /// Returns the checkpoint that results from applying all updates up to `settled`.
     pub(super) fn page_at(&self, settled: u64) -> NextPage {
         let mut page = Page { settled, ..self.page.clone() };
         let gone = self.places.range(..=settled.saturating_sub(STUBS));
@@ -322,11 +326,11 @@ impl Link {
         NextPage { page, clients }
     }
 
-    /// The page is on the disk, and all that it says.
+    /// Installs a checkpoint that has become durable, and drops the updates that it covers.
     pub(super) fn turn_page(&mut self, NextPage { page, clients }: NextPage) {
         self.clients.take(clients);
         for place in self.page.settled + 1..=page.settled {
-            // Of somebody who has just joined there is nothing to take out.
+            // A replica that has just joined does not hold these updates.
             let Some(held) = self.updates.remove(&place) else { continue };
             self.held_bytes -= held.update.bytes();
             if let Some(named) = &held.update.named {
@@ -343,24 +347,24 @@ impl Link {
         self.page = page;
     }
 
-    /// Whether something is to be done for it before long, though nobody asks.
+    /// Returns whether the link needs periodic checks even without new requests.
     pub(super) fn has_work(&self) -> bool {
         self.stage != Stage::Open || !self.updates.is_empty() || self.reading.is_open() || !self.looking.is_empty()
     }
 
-    /// Forgets what it has taken that is not among the data.
+    /// Discards all unapplied updates and the recorded results.
     pub(super) fn drop_updates(&mut self) {
         (self.updates, self.newest, self.held_bytes) = Default::default();
         (self.requests, self.places, self.named, self.clients) = Default::default();
         (self.committed, self.stored) = (self.page.settled, self.page.settled);
     }
 
-    /// Requests of which it is known what came of them.
+    /// Returns the ids of the requests whose results are recorded.
     pub(super) fn remembered(&self) -> impl Iterator<Item = &RequestId> {
         self.requests.keys()
     }
 
-    /// Looks whether the member behind this one keeps up.
+    /// Updates the record of how long the successor has been lagging.
     pub(super) fn note_lag(&mut self, now: Instant) {
         let theirs = self.theirs.max(self.committed);
         self.lags = self.lags.filter(|(first, _)| theirs < *first);
@@ -369,7 +373,7 @@ impl Link {
         }
     }
 
-    /// Updates that the disk has not taken: they are to be written once more.
+    /// Returns the updates whose write failed, and marks them as being written again.
     pub(super) fn take_failed(&mut self) -> Vec<u64> {
         if self.failing.is_none() {
             return Vec::new();
@@ -378,19 +382,22 @@ impl Link {
         failed.map(|(place, held)| (held.disk = OnDisk::Writing, *place).1).collect()
     }
 
-    /// Whether somebody who joins has everything now, and has written that down.
+    /// Returns whether a joining replica has caught up and has persisted that fact.
     pub(super) fn is_whole(&self) -> bool {
         self.has_joined() && self.page.lacks.is_none()
     }
 
-    /// The same before it is written down.
+    /// Returns whether a joining replica has caught up, even if that is not persisted yet.
     pub(super) fn has_joined(&self) -> bool {
         matches!(&self.stage, Stage::Joining(joining) if joining.has_all && self.stored >= joining.until)
     }
 
     pub(super) fn invariants(&self) {
         assert!(self.page.settled <= self.committed || self.stage != Stage::Open);
-        assert!(self.committed <= self.stored && self.stored <= self.last(), "on all disks, on this one, taken");
+        assert!(
+            self.committed <= self.stored && self.stored <= self.last(),
+            "expected committed <= stored <= last accepted"
+        );
         assert!(self.updates.first_key_value().is_none_or(|(first, _)| *first == self.page.settled + 1));
         assert!(self.updates.len() as u64 == self.last() - self.page.settled);
         assert!(self.held_bytes == self.updates.values().map(|held| held.update.bytes()).sum::<usize>());

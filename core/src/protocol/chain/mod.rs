@@ -1,33 +1,33 @@
-//! Chain replication: linearizable keys that can be compared and set.
+//! Chain replication: linearizable keys with compare-and-set.
 //!
-//! A bucket brigade. The *head* gives each request of a partition its place in one order and a verdict; every member writes the
-//! update down and hands it on to the next; what has come to the last one is *committed*: everybody has it. Only then the client
-//! hears of it, and only then it goes to the data.
+//! The *head* assigns each request of a partition a sequence number and evaluates its condition. Every member persists
+//! the resulting update and forwards it to its successor. An update that the *tail* has persisted is *committed*, since
+//! all members have it. Only then is the client answered and the update applied to the data rows.
 //!
 //! ```text
-//! client ─ coordinator ─ head ─ member ─ last       each on its disk before it is handed on
-//!              └── answer ──┴── committed ──┘       one word from the last to all others
+//! client ─ coordinator ─ head ─ member ─ tail       each persists before it forwards
+//!              └── reply ───┴── committed ──┘       the tail notifies all other members
 //! ```
 //!
-//! | file | what it knows |
+//! | file | contents |
 //! |---|---|
-//! | link | one member's copy: updates that are not among the data yet, and what came of the last requests |
-//! | head | who gets which place, and what is done |
-//! | reading | reads at any member that serves |
-//! | requests | what clients of this node have asked for |
-//! | leaving | who is left out, and let in again |
-//! | joining | who comes back, and what he lacks |
-//! | mod | updates on their way down, and what these share |
+//! | link | one member's replica: unapplied updates and the results of recent requests |
+//! | head | sequencing and evaluation of requests |
+//! | reading | reads at any serving member |
+//! | requests | requests from this node's clients |
+//! | leaving | removal and readmission of members |
+//! | joining | catch-up of a returning member |
+//! | mod | propagation of updates, and shared state |
 //!
-//! Who the members are says [`crate::cluster`], and under each epoch they hear each other alone. Whoever stands before another has
-//! all that the other has. So when a member is out the rest go on with what they hold: every update that was acknowledged is on all
-//! of them, and whatever else they hold may as well be carried out.
+//! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
+//! history is always a prefix of its predecessor's. When a member is removed, the rest can therefore continue with what
+//! they hold: every acknowledged update is on all of them, and any other update that they hold is safe to apply.
 //!
-//! State: a copy for each partition; what storage is asked for; requests of clients; who does not answer. Updates, verdicts and how
-//! far they are among the data are on the disk ([`crate::update`]), and read from there after a start.
+//! State: one replica per partition, storage operations in flight, client requests and unresponsive members. Updates,
+//! their results and the checkpoint are on disk, and are reloaded after a restart.
 //!
-//! Sources: van Renesse and Schneider, *Chain Replication for Supporting High Throughput and Availability* (OSDI 2004); Terrace and
-//! Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
+//! Sources: van Renesse and Schneider, *Chain Replication for Supporting High Throughput and Availability* (OSDI 2004);
+//! Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
 
 mod eviction;
 mod head;
@@ -57,82 +57,82 @@ use read_queue::Reader;
 use requests::Request;
 use serde::{Deserialize, Serialize};
 
-/// So long after the last read a member renews its lease.
+/// How long after the last read a member keeps renewing its read lease.
 const READ_FOR: Duration = Duration::from_secs(1);
 
-/// Of so many partitions updates go to the data at a time that nothing else takes there.
+/// Maximum number of idle partitions whose committed updates are applied per timer tick.
 const SETTLED_TOGETHER: usize = 16;
 
-/// So many bytes of updates are sent again at a time.
+/// Maximum bytes of updates sent to the successor in one burst.
 const AGAIN_BYTES: usize = 1 << 20;
 
-/// See the module's page.
+/// The chain replication state of this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Chain {
     links: BTreeMap<Place, Link>,
     born: u64,
-    /// Partitions in whose chain this node has a place, and is out.
+    /// Partitions whose chain this node is assigned to but currently excluded from.
     out: BTreeSet<Place>,
     storing: BTreeMap<StoreToken, (Asking, Storing)>,
-    /// Bytes of updates that are not among the data.
+    /// Bytes of updates not yet applied to the data rows.
     bytes: usize,
     started: u64,
     requests: BTreeMap<u64, Request>,
     asked_bytes: usize,
-    /// Since when members cannot be reached.
+    /// The time since which each member has been unreachable.
     away: BTreeMap<NodeId, Instant>,
-    /// Heads that were asked again and have answered nothing since: when that was first, and last.
+    /// Heads that have not responded to resent requests, with the times of the first and the last resend.
     mute: BTreeMap<NodeId, (Instant, Instant)>,
-    /// When this node last asked to be let in again.
+    /// The time of this node's last rejoin request.
     knocked: Option<Instant>,
-    /// And for which partition.
+    /// The partition of that request.
     knocked_for: Option<Place>,
-    /// Whoever is out and wants to join, and when he was last heard.
+    /// For each partition, the excluded member that wants to rejoin and the time of its last request.
     knocks: BTreeMap<Place, (NodeId, Instant)>,
-    /// Whoever has begun to join, and did not answer: until then he is not let in again.
+    /// Members that failed to respond while joining, with the time until which they are not readmitted.
     shunned: BTreeMap<NodeId, Instant>,
-    /// When somebody last read something here.
+    /// The time of the last read on this node.
     read_at: Option<Instant>,
-    /// When the cluster was last asked to change something.
+    /// The time of the last proposed configuration change.
     proposed: Option<Instant>,
-    /// When it is to be looked again whether something is left to do.
+    /// The time for which the next check is scheduled.
     due: Option<Instant>,
 }
 
-/// For which copy storage was asked for something.
+/// Identifies the replica instance that issued a storage operation.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Asking {
     place: Place,
     born: u64,
 }
 
-/// What storage was asked for.
+/// The purpose of a storage operation in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Storing {
-    /// Rows of updates, from the beginning.
+    /// Loading the update rows from the start.
     Open,
-    /// Updates that nobody has seen committed go, or lie behind a gap.
+    /// Deleting updates that are not known to be committed, or that follow a gap.
     Clear { from: u64 },
-    /// An update, and perhaps a page with it.
+    /// Writing an update, possibly with a checkpoint.
     Update { at: u64, has_page: bool },
-    /// A page.
+    /// Writing a checkpoint.
     Page,
-    /// What a key holds: somebody wants to change it.
+    /// Reading a key to evaluate a write.
     Look(Key),
-    /// What a key holds: somebody wants to know.
+    /// Reading a key for a client.
     Read(Reader),
-    /// Rows for somebody who joins.
+    /// Reading rows for a joining member.
     Fetch { to: NodeId, above: u64, after: Option<Key> },
-    /// Rows that this node lacked.
+    /// Writing rows fetched while joining.
     Rows { resume: Option<Key>, has_page: bool },
 }
 
-/// The chain of a partition as this node knows it.
+/// Returns the id of a partition's chain at this node's current epoch.
 fn chain_id(cluster: &ClusterState, (group, partition): Place) -> ChainId {
     ChainId { group, partition, epoch: cluster.partition_epoch(group, partition) }
 }
 
-/// How often it is looked whether something is left to do.
+/// Returns the interval between checks for pending work.
 fn pause(cx: &Context<'_>) -> Duration {
     let patience = cx.shared.config.election_timeout.as_micros() / 4;
     match patience {
@@ -142,7 +142,7 @@ fn pause(cx: &Context<'_>) -> Duration {
 }
 
 impl Chain {
-    /// Its requests count from here.
+    /// Recovers the local chain replicas. Requests are numbered from `request_counter`.
     pub(crate) fn recover(shared: &NodeState, started: u64) -> Self {
         let mut chain = Self { started, ..Self::default() };
         if shared.cluster.has_chains() {
@@ -153,18 +153,18 @@ impl Chain {
         chain
     }
 
-    /// Whether a key is kept by a chain.
+    /// Returns whether a key belongs to a chain keyspace.
     pub(crate) fn keeps(shared: &NodeState, key: &Key) -> bool {
         shared.cluster.has_chains()
             && shared.cluster.place(key).is_some_and(|place| shared.cluster.is_chain(place.group))
     }
 
-    /// Whether something is left to do after a start.
+    /// Returns whether there is work to do after a restart.
     pub(crate) fn has_work(&self) -> bool {
         !self.links.is_empty() || !self.out.is_empty()
     }
 
-    /// Whether something that it has taken is not among the data yet, or may not be.
+    /// Returns whether any accepted update is, or may be, not yet applied to the data rows.
     pub(crate) fn is_settling(&self) -> bool {
         self.links.values().any(|link| link.stage == Stage::Opening || !link.updates.is_empty())
     }
@@ -174,17 +174,17 @@ impl Chain {
         self.links.get(&place).filter(|link| link.stage == Stage::Open).map(Link::unapplied_keys)
     }
 
-    /// Requests of clients that have no answer yet.
+    /// Returns the number of client requests awaiting a reply.
     pub(crate) fn open_requests(&self) -> usize {
         self.requests.len()
     }
 
-    /// Partitions that this node should serve, and does not yet.
+    /// Returns the number of partitions that this node should serve but does not yet.
     pub(crate) fn out(&self) -> usize {
         self.out.len() + self.links.values().filter(|link| matches!(link.stage, Stage::Joining(_))).count()
     }
 
-    /// Whether this node needs another lease: not while nobody reads here.
+    /// Returns whether the read lease should be renewed. It is renewed only while this node serves reads.
     pub(crate) fn wants_lease(&self, cx: &Context<'_>) -> bool {
         self.is_read(cx) && cx.shared.lease.is_ending(cx.instant(), &cx.shared.config)
     }
@@ -227,7 +227,8 @@ impl Chain {
         self.look_later(cx);
     }
 
-    /// Members hear each other under the same epoch only. Whoever knows less than the other is told more.
+    /// Returns whether a message has this node's epoch for the chain. On a mismatch, the side that is behind gets the
+    /// newer configuration.
     fn is_of_our_time(&self, cx: &mut Context<'_>, from: NodeId, of: ChainId, message: &ChainMessage) -> bool {
         let cluster = &cx.shared.cluster;
         if !cluster.could_name(of.group, of.partition) || !cluster.is_chain(of.group) {
@@ -235,11 +236,11 @@ impl Chain {
         }
         let known = chain_id(cluster, (of.group, of.partition));
         if of.epoch < known.epoch {
-            sometimes!(cx, "chain: somebody speaks of an epoch that is over");
+            sometimes!(cx, "chain: a message has a stale epoch");
             let config = cx.shared.cluster.partition_config(of.group, of.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
         } else if of.epoch > known.epoch && !matches!(message, ChainMessage::Behind { .. }) {
-            sometimes!(cx, "chain: somebody speaks of an epoch that is not known yet");
+            sometimes!(cx, "chain: a message has an epoch that is not known yet");
             cx.send(from, Body::Chain(ChainMessage::Behind { of: known }));
         }
         of.epoch == known.epoch
@@ -249,7 +250,7 @@ impl Chain {
         cx.send(to, Body::Chain(ChainMessage::Answer { request, answer }));
     }
 
-    /// The member before this one hands something on.
+    /// Handles an update from the predecessor.
     fn on_append(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, update: Update) {
         let me = cx.shared.me;
         let Some(link) = self.links.get_mut(&place) else { return };
@@ -264,9 +265,12 @@ impl Chain {
         let at = update.place();
         if at <= link.last() {
             if let Some(held) = link.updates.get(&at) {
-                assert!(held.update.version == update.version, "one order, everywhere");
+                assert!(
+                    held.update.version == update.version,
+                    "all members must have the same update at a sequence number"
+                );
             }
-            // It is asked whether this member is there.
+            // A duplicate means that the predecessor is waiting for a response: report progress.
             let of = link.of;
             let word = match at <= link.committed {
                 true => ChainMessage::Committed { of, up_to: link.committed },
@@ -274,17 +278,17 @@ impl Chain {
             };
             return cx.send(from, Body::Chain(word));
         }
-        sometimes!(cx, at > link.last() + 1, "chain: an update comes before its turn");
+        sometimes!(cx, at > link.last() + 1, "chain: an update arrives out of order");
         let mut next = link.in_turn(update);
         while let Some(update) = next {
             self.take(cx, place, update, None);
-            next = self.links.get_mut(&place).expect("seen above").next_early();
+            next = self.links.get_mut(&place).expect("the link was found above").next_early();
         }
     }
 
-    /// Writes the next update down; with it goes to the data what everybody has.
+    /// Accepts and persists the next update. The same write may apply committed updates to the data rows.
     fn take(&mut self, cx: &mut Context<'_>, place: Place, update: Update, asked_by: Option<(NodeId, Option<There>)>) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         self.bytes += update.bytes();
         let at = update.place();
         if link.committed == link.last() {
@@ -296,7 +300,7 @@ impl Chain {
     }
 
     fn write(&mut self, cx: &mut Context<'_>, place: Place, at: u64) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let row = row_at(updates(place.0, place.1), at);
         let value = link.updates[&at].update.encode();
         let mut steps = Several::one(Step::Put { row, value });
@@ -310,7 +314,7 @@ impl Chain {
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let (Asking { place, born }, storing) =
-            self.storing.remove(&token).expect("storage ends what was asked for, once");
+            self.storing.remove(&token).expect("each storage operation completes exactly once");
         if self.links.get(&place).is_none_or(|link| link.born != born) {
             if let Storing::Read(reader) = storing {
                 Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
@@ -341,12 +345,12 @@ impl Chain {
         self.look_later(cx);
     }
 
-    /// An update is on this disk, or could not be written.
+    /// Handles completion of an update's write, successful or not.
     fn on_written(&mut self, cx: &mut Context<'_>, place: Place, at: u64, is_durable: bool) {
         let Some(link) = self.links.get_mut(&place).filter(|link| link.stage != Stage::Damaged) else { return };
-        let held = link.updates.get_mut(&at).expect("it is not committed without this disk");
+        let held = link.updates.get_mut(&at).expect("an update cannot commit before it is durable here");
         if !is_durable {
-            sometimes!(cx, "chain: a disk takes no update");
+            sometimes!(cx, "chain: writing an update fails");
             held.disk = OnDisk::Failed;
             link.failing.get_or_insert(cx.instant());
             return;
@@ -362,9 +366,9 @@ impl Chain {
         self.hand_on(cx, place, from);
     }
 
-    /// Everything behind a place that is on this disk goes to the next member; where there is none, everybody has it.
+    /// Forwards the durable updates after sequence number `from` to the successor. On the tail, commits them instead.
     fn hand_on(&mut self, cx: &mut Context<'_>, place: Place, from: u64) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let (of, me, up_to) = (link.of, cx.shared.me, link.stored);
         let Some(next) = link.members.behind(me) else {
             if link.members.all().next_back() == Some(me) && up_to > link.committed {
@@ -380,7 +384,7 @@ impl Chain {
         }
         let mut bytes = 0;
         for (at, Held { update, .. }) in link.updates.range(from + 1..=up_to) {
-            // Whoever is behind says so when it has these.
+            // The successor reports its progress after these, which triggers the next burst.
             if bytes > AGAIN_BYTES {
                 break;
             }
@@ -390,22 +394,22 @@ impl Chain {
         }
     }
 
-    /// The last member has all up to a place.
+    /// Handles the tail's notification that all updates up to `up_to` are committed.
     fn on_committed(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, up_to: u64) {
         let Some(link) = self.links.get_mut(&place) else { return };
         if Some(from) == link.members.behind(cx.shared.me) {
             link.heard = cx.instant();
         }
-        // What a disk has lost unnoticed is not here, whatever the others say.
+        // Never commit beyond the local log, which may have lost updates undetected.
         let up_to = up_to.min(link.stored);
         if up_to > link.committed && matches!(link.stage, Stage::Open | Stage::Joining(_)) {
             self.commit(cx, place, up_to);
         }
     }
 
-    /// Everybody has all updates up to a place.
+    /// Marks all updates up to `up_to` as committed, and answers the requests waiting for them.
     fn commit(&mut self, cx: &mut Context<'_>, place: Place, up_to: u64) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let from = core::mem::replace(&mut link.committed, up_to);
         (link.heard, link.again) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
         for (_, held) in link.updates.range_mut(from + 1..=up_to) {
@@ -414,14 +418,14 @@ impl Chain {
         self.wake_readers(cx, place);
     }
 
-    /// The member behind this one says how far it is.
+    /// Handles a progress report from the successor.
     fn on_ready(&mut self, cx: &mut Context<'_>, place: Place, from: NodeId, (up_to, stored): (u64, u64)) {
         let Some(link) = self.links.get_mut(&place) else { return };
         if link.members.behind(cx.shared.me) == Some(from) && link.stage == Stage::Open {
             link.heard = cx.instant();
             (link.has, link.theirs) = (up_to, stored);
-            // What it lacks is on its way, or will be sent again in its time. Sent at each such word it would come twice, and bring
-            // two more of them.
+            // Missing updates are in flight or will be resent on a timer. Resending on every report would create
+            // duplicates, each of which triggers another report.
             if up_to >= link.handed {
                 let from = up_to.max(link.page.settled);
                 self.hand_on(cx, place, from);
@@ -429,8 +433,8 @@ impl Chain {
         }
     }
 
-    /// What everybody has goes to the data, though no update comes that could take it along: of few partitions at a time, since clients
-    /// wait meanwhile.
+    /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
+    /// because clients wait meanwhile.
     fn settle_some(&mut self, cx: &mut Context<'_>) {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         let waits = |link: &Link| link.committed > link.page.settled && now >= link.settled_at + resend;
@@ -440,23 +444,23 @@ impl Chain {
         waiting.into_iter().take(SETTLED_TOGETHER).for_each(|(_, place)| self.settle(cx, place));
     }
 
-    /// What everybody has of one partition goes to the data.
+    /// Applies one partition's committed updates to the data rows.
     fn settle(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let Some(steps) = settling(link).and_then(Several::of) else { return };
         self.write_page(cx, place, steps);
     }
 
     fn write_page(&mut self, cx: &mut Context<'_>, place: Place, steps: Several<Step>) {
         let link = &self.links[&place];
-        assert!(link.next_page.is_some(), "it is written what the page will be");
+        assert!(link.next_page.is_some(), "the next checkpoint must be set before it is written");
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
         self.storing.insert(token, (Asking { place, born: link.born }, Storing::Page));
     }
 
-    /// An operation has ended that may have written a page.
+    /// Handles completion of an operation that may have written a checkpoint.
     fn on_page(&mut self, cx: &mut Context<'_>, place: Place, failed: Option<StoreError>) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         if failed == Some(StoreError::Corrupt) {
             return self.damaged(cx, place);
         }
@@ -470,10 +474,10 @@ impl Chain {
         }
     }
 
-    /// Something of a partition cannot be read. Its updates and what they made of the data may be gone: this copy serves no more.
+    /// Stops serving a partition after a read failed. Its updates and data rows may be lost.
     fn damaged(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
-        // What storage is still busy with says nothing any more.
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
+        // A new instance id makes the storage operations still in flight obsolete.
         self.born += 1;
         (link.born, link.stage) = (self.born, Stage::Damaged);
         (link.next_page, link.failing) = (None, Some(cx.instant()));
@@ -484,7 +488,7 @@ impl Chain {
         }
     }
 
-    /// Somebody cannot be reached any more: perhaps he has to go.
+    /// Schedules a check after a peer became unreachable, since it may have to be removed from a chain.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>) {
         self.look_later(cx);
     }
@@ -513,17 +517,21 @@ impl Chain {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.requests.is_empty() || shared.timers.is_set(ChainTimer::Look), "each request will end");
+        assert!(
+            self.requests.is_empty() || shared.timers.is_set(ChainTimer::Look),
+            "pending requests have a timer set"
+        );
     }
 
-    /// Looks at every copy.
+    /// Checks the invariants of every local replica.
     pub(crate) fn scan(&self) {
         self.links.values().for_each(Link::invariants);
         assert!(self.links.values().map(|link| link.held_bytes).sum::<usize>() == self.bytes);
     }
 }
 
-/// What takes everything to the data that everybody has, unless a page is being written already; the page will say so.
+/// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
+/// checkpoint is already being written.
 fn settling(link: &mut Link) -> Option<Vec<Step>> {
     let (from, up_to) = (link.page.settled, link.committed);
     if up_to == from || link.next_page.is_some() || !matches!(link.stage, Stage::Open | Stage::Joining(_)) {
@@ -537,7 +545,7 @@ fn settling(link: &mut Link) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// What writes a page, and the rows of clients that change with it.
+/// Returns the steps that write a checkpoint and the client rows that change with it.
 fn page_steps(of: ChainId, NextPage { page, clients }: &NextPage) -> impl Iterator<Item = Step> {
     let range = updates(of.group, of.partition);
     let page = Step::Put { row: row_at(range, 0), value: page.encode() };
@@ -549,12 +557,12 @@ fn page_steps(of: ChainId, NextPage { page, clients }: &NextPage) -> impl Iterat
 }
 
 marks! {
-    "chain: a disk takes no update",
-    "chain: an update comes before its turn",
-    "chain: somebody speaks of an epoch that is not known yet",
-    "chain: somebody speaks of an epoch that is over",
+    "chain: writing an update fails",
+    "chain: an update arrives out of order",
+    "chain: a message has an epoch that is not known yet",
+    "chain: a message has a stale epoch",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] =
     &[&MARKS, &head::MARKS, &join::MARKS, &eviction::MARKS, &read::MARKS, &requests::MARKS];

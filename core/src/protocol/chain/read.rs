@@ -1,15 +1,17 @@
-//! Reads, at any member that serves.
+//! Chain reads, served by any serving member (CRAQ).
 //!
-//! Every update that was acknowledged is on the disks of all members, so each of them can answer alone, from what it holds, but
-//! for two doubts. *Is the newest that I hold committed?* Where it is not, the read waits until it is: another member may have
-//! shown it to somebody, or nobody ever will. *Am I still a member?* Others may go on without this one, and it has not heard. So
-//! it answers under a lease ([`crate::lease`]), or once every other member has said after the question that it knows of no later
-//! epoch: nobody goes on without one who does.
+//! Every acknowledged update is on the disk of every member, so each can answer from its own copy after two checks:
 //!
-//! Reads that come while the others are being asked wait for the next round of questions, which asks for all of them.
+//! 1. The key's latest local update must be committed. If it is not, the read waits for the commit, because another
+//!    member may already have returned that value, or it may never commit.
+//! 2. The node must still be a member: the chain may have continued without it. It answers under a read lease, or after
+//!    every other member has confirmed, later than the read, that it knows of no newer epoch. The chain cannot continue
+//!    without this node unless one of them does.
 //!
-//! Source: Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), section 2.3. There a member asks the last one which
-//! version is committed; here it waits for the same word, which is on its way already.
+//! Reads that arrive during a confirmation round are batched into the next round.
+//!
+//! Source: Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), section 2.3. In CRAQ a member asks the
+//! tail which version is committed; here it waits for the tail's commit notification, which is sent anyway.
 
 use super::link::{Link, Stage};
 use super::read_queue::{Reader, Reading};
@@ -27,7 +29,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 impl Chain {
-    /// A coordinator wants to know what a key holds.
+    /// Handles a read request from a coordinator.
     pub(super) fn read(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader) {
         let me = cx.shared.me;
         let open = self.links.get_mut(&place).filter(|link| link.stage == Stage::Open);
@@ -35,15 +37,15 @@ impl Chain {
             return Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
         };
         if let Some(newest) = link.newest(&reader.key).map(|update| update.place()).filter(|at| *at > link.committed) {
-            sometimes!(cx, "reading: the newest that a member holds is not committed");
+            sometimes!(cx, "reading: a key's latest update is not committed yet");
             return link.reading.behind.push((newest, reader));
         }
         self.look_up(cx, place, reader);
     }
 
-    /// Finds the value: among the updates, or on the disk.
+    /// Looks up the value in the committed updates, or else on disk.
     fn look_up(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         match link.newest_committed(&reader.key).and_then(Link::held_by) {
             Some(held) => self.found(cx, place, reader, Some(held)),
             None => {
@@ -65,7 +67,7 @@ impl Chain {
         }
     }
 
-    /// The value is there. It is the answer if this member still is one.
+    /// Replies with the value once this node's membership is certain.
     fn found(&mut self, cx: &mut Context<'_>, place: Place, reader: Reader, held: Option<(Version, Content)>) {
         let (version, value) = match held {
             Some((version, Content::Value(value))) => (version, Some(value)),
@@ -73,10 +75,10 @@ impl Chain {
             None => (Version::ABSENT, None),
         };
         let answer = ChainAnswer::Found { version, value };
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         self.read_at = Some(cx.instant());
         let is_sure = cx.shared.lease.holds(cx.instant(), cx.shared.cluster.epoch());
-        sometimes!(cx, is_sure, "reading: a member answers alone, under its lease");
+        sometimes!(cx, is_sure, "reading: a member serves a local read under its lease");
         if is_sure || link.members.all().count() == 1 {
             let of = link.of;
             cx.account(|| ChainNotice::AnsweredAlone { of });
@@ -86,7 +88,7 @@ impl Chain {
         Self::confirm(cx, link);
     }
 
-    /// Asks all others whether this is still the chain, if they are not being asked.
+    /// Starts a round that asks all other members to confirm the epoch, unless one is in flight or no read needs it.
     pub(super) fn confirm(cx: &mut Context<'_>, link: &mut Link) {
         let Reading { doubted, asked, round, .. } = &mut link.reading;
         if asked.is_some() || doubted.is_empty() {
@@ -99,7 +101,7 @@ impl Chain {
         *asked = Some((others, core::mem::take(doubted)));
     }
 
-    /// Asks those again who are silent.
+    /// Resends the confirmation request to the members that have not replied.
     pub(super) fn confirm_again(cx: &mut Context<'_>, link: &Link) {
         let Some((missing, _)) = &link.reading.asked else { return };
         let question = ChainMessage::Confirm { of: link.of, round: link.reading.round };
@@ -111,7 +113,7 @@ impl Chain {
         let Some((missing, _)) = &mut link.reading.asked else { return };
         missing.remove(&from);
         if missing.is_empty() {
-            let (_, answers) = link.reading.asked.take().expect("seen above");
+            let (_, answers) = link.reading.asked.take().expect("checked above");
             for (reader, answer) in answers {
                 Self::answer(cx, reader.from, reader.request, answer);
             }
@@ -119,19 +121,19 @@ impl Chain {
         }
     }
 
-    /// Everybody has more than before: some reads go on.
+    /// Resumes the reads that were waiting for updates that have now committed.
     pub(super) fn wake_readers(&mut self, cx: &mut Context<'_>, place: Place) {
-        let link = self.links.get_mut(&place).expect("seen by the caller");
+        let link = self.links.get_mut(&place).expect("the caller has checked that the link exists");
         let committed = link.committed;
         let woken: Vec<(u64, Reader)> = link.reading.behind.extract_if(.., |(at, _)| *at <= committed).collect();
         woken.into_iter().for_each(|(_, reader)| self.look_up(cx, place, reader));
     }
 }
 
-/// What a row of the data holds.
+/// Extracts the version and content from the read of a data row.
 ///
 /// # Errors
-/// It cannot be read.
+/// The row is unreadable or is not a chain record.
 pub(super) fn held_in(outcome: StoreOutcome) -> Result<Option<(Version, Content)>, ()> {
     match outcome {
         StoreOutcome::Found { value: None } => Ok(None),
@@ -139,11 +141,13 @@ pub(super) fn held_in(outcome: StoreOutcome) -> Result<Option<(Version, Content)
             Ok(Some((version, content)))
         }
         StoreOutcome::Found { .. } | StoreOutcome::Failed { .. } => Err(()),
-        StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => unreachable!("a row was to be read"),
+        StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
+            unreachable!("a single-row read cannot return a scan or write outcome")
+        }
     }
 }
 
 marks! {
-    "reading: a member answers alone, under its lease",
-    "reading: the newest that a member holds is not committed",
+    "reading: a member serves a local read under its lease",
+    "reading: a key's latest update is not committed yet",
 }

@@ -1,4 +1,4 @@
-//! Who waits to read something of one partition, and for what; see [`super::reading`].
+//! The pending reads of one chain partition. The protocol is described in the `reading` module.
 
 use crate::io::message::ChainAnswer;
 use crate::types::id::{Key, NodeId, RequestId};
@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Who reads what.
+/// A read request and its coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Reader {
     pub(super) from: NodeId,
@@ -14,17 +14,17 @@ pub(super) struct Reader {
     pub(super) key: Key,
 }
 
-/// An answer that is true if this member still is one.
+/// A read result that is valid only if this node is still a chain member.
 type Doubted = (Reader, ChainAnswer);
 
-/// The reads of one partition that wait for something.
+/// The reads of one partition that cannot be answered yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reading {
-    /// Until everybody has an update.
+    /// Reads waiting for the update with this sequence number to commit.
     pub(super) behind: Vec<(u64, Reader)>,
     pub(super) doubted: Vec<Doubted>,
     pub(super) round: u64,
-    /// Whose word is missing, and the answers that wait for it.
+    /// The confirmation round in flight: the members that have not confirmed yet, and the results waiting for them.
     pub(super) asked: Option<(BTreeSet<NodeId>, Vec<Doubted>)>,
 }
 
@@ -33,14 +33,14 @@ impl Reading {
         !self.behind.is_empty() || !self.doubted.is_empty() || self.asked.is_some()
     }
 
-    /// The epoch is another one: whoever was asked is asked again.
+    /// Abandons the confirmation round after an epoch change, so that its reads are confirmed again.
     pub(super) fn ask_anew(&mut self) {
         if let Some((_, answers)) = self.asked.take() {
             self.doubted.splice(0..0, answers);
         }
     }
 
-    /// Everybody who waits for something to read here.
+    /// Removes and returns all waiting reads.
     pub(super) fn take_readers(&mut self) -> impl Iterator<Item = Reader> + use<> {
         self.ask_anew();
         let Reading { behind, doubted, .. } = core::mem::take(self);

@@ -1,10 +1,10 @@
-//! Clients' requests for keys of chains: whom this node asks for them, and what it makes of the answers.
+//! Coordinator for chain keyspaces: routes client requests to chain members and turns their answers into replies.
 //!
-//! Writes go to the head, reads to any member that serves: to this node itself, if it does. Whoever does not answer is asked again
-//! under the same name, and when the chain has another head, that one is. So no client hears of a head that died, unless his time
-//! is over first.
+//! Writes go to the head. Reads go to any serving member, preferably this node. An unanswered request is resent with
+//! the same id, to the new head if the head has changed. A client therefore notices a head failure only if its request
+//! times out first.
 //!
-//! What may have reached a head may have been carried out: then an end without an answer is `Unknown`.
+//! A write that may have reached a head may have been applied, so if it times out, its outcome is `Unknown`.
 
 use super::eviction::IS_THERE;
 use super::{Chain, chain_id};
@@ -23,10 +23,10 @@ use crate::types::version::Version;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// How long an overloaded node asks its clients to stay away.
+/// The retry delay that an overloaded node suggests to its clients.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
 
-/// A request that can be done.
+/// A validated request.
 struct Admitted {
     key: Key,
     timeout: Duration,
@@ -34,24 +34,24 @@ struct Admitted {
     named: Option<Named>,
 }
 
-/// A client's request.
+/// A client request in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Request {
     call: CallId,
     place: Place,
     key: Key,
-    /// Absent for a read.
+    /// The write, or `None` for a read.
     attempt: Option<Attempt>,
-    /// The client's own name for it.
+    /// The client-chosen request id.
     named: Option<Named>,
     deadline: Instant,
     again: Instant,
-    /// So often somebody was asked.
+    /// Number of times that the request has been sent.
     tries: u32,
 }
 
 impl Chain {
-    /// A client of this node asks for something. `allowed` says why the node may not even begin, if it may not.
+    /// Handles a client request. If this node may not serve clients, `allowed` holds the reason.
     pub(crate) fn on_client(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,7 +67,7 @@ impl Chain {
         self.started += 1;
         let once = self.name_of(cx, self.started);
         cx.account(|| ChainNotice::Begun { call, once });
-        let at = cx.shared.cluster.place(&key).expect("seen when it was judged");
+        let at = cx.shared.cluster.place(&key).expect("the keyspace was checked during validation");
         let (place, now) = ((at.group, at.partition), cx.instant());
         let request = Request { call, place, key, attempt, named, deadline: now + timeout, again: now, tries: 0 };
         self.asked_bytes += request.bytes();
@@ -81,16 +81,16 @@ impl Chain {
         RequestId { incarnation, boot, counter, slot: 0 }
     }
 
-    /// Whether it can be done as asked, and what that is.
+    /// Validates a request and applies admission control.
     fn judge(&self, cx: &mut Context<'_>, asked: ClientRequest) -> Result<Admitted, Outcome> {
         let refuse = |refused| Err(Outcome::Refused(refused));
         let config = &cx.shared.config;
         let ClientRequest { id, key, timeout, consistency, command } = asked;
-        let place = cx.shared.cluster.place(&key).expect("the router has looked");
+        let place = cx.shared.cluster.place(&key).expect("the router has checked that the key is in a chain keyspace");
         place.keyspace.need(consistency, true).map_err(|level| Outcome::Refused(level.into()))?;
         let attempt = match command {
             Command::Get { .. } => None,
-            // Its client has a name for it, or none.
+            // Chains recognize retries by client-chosen id only, not by version.
             Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. } => {
                 return refuse(RequestRefusal::NotRegistered);
             }
@@ -121,7 +121,7 @@ impl Chain {
         Ok(Admitted { key, timeout, attempt, named })
     }
 
-    /// Asks whoever should know, if that one is there.
+    /// Sends a request to the head or, for a read, to a serving member, if that node is reachable.
     fn ask(&mut self, cx: &mut Context<'_>, counter: u64) {
         let once = self.name_of(cx, counter);
         let Some(request) = self.requests.get_mut(&counter) else { return };
@@ -136,15 +136,15 @@ impl Chain {
         let Some(asked) = asked.filter(|node| *node == me || cx.shared.liveness.reachable(*node)) else { return };
         if request.tries > 0 && request.attempt.is_some() && asked != me {
             self.note_silence(cx, asked);
-            // Who is no member cannot have it left out.
+            // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
             let next = serving.get(1).filter(|_| !serving.contains(&me));
             if let Some(next) = next.filter(|next| cx.shared.liveness.reachable(**next)) {
                 cx.send(*next, Body::Chain(ChainMessage::Confirm { of, round: IS_THERE }));
             }
         }
-        let request = self.requests.get_mut(&counter).expect("seen above");
+        let request = self.requests.get_mut(&counter).expect("checked above");
         request.tries += 1;
-        sometimes!(cx, request.tries > 1 && request.attempt.is_some(), "chain: a write is sent again");
+        sometimes!(cx, request.tries > 1 && request.attempt.is_some(), "chain: a write is resent");
         let key = request.key.clone();
         let message = match &request.attempt {
             Some(attempt) => {
@@ -156,7 +156,8 @@ impl Chain {
         cx.send(asked, Body::Chain(message));
     }
 
-    /// Whom a read is sent to: this node itself; else somebody near who is there, and not always the same.
+    /// Picks the member for a read: this node if it serves, otherwise one of the most responsive and nearest members,
+    /// in rotation.
     fn reader(cx: &Context<'_>, serving: &[NodeId], turn: u64) -> Option<NodeId> {
         let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
         if serving.contains(&me) {
@@ -168,14 +169,14 @@ impl Chain {
         Some(alike[(turn % alike.len() as u64) as usize])
     }
 
-    /// The chain of a partition has other members: whoever waits asks again.
+    /// Resends a partition's open requests after its chain has changed.
     pub(super) fn ask_anew(&mut self, cx: &mut Context<'_>, place: Place) {
         let of_place = self.requests.iter().filter(|(_, request)| request.place == place);
         let open: Vec<u64> = of_place.map(|(counter, _)| *counter).collect();
         open.into_iter().for_each(|counter| self.ask(cx, counter));
     }
 
-    /// Time has passed: some ask again, if this node counts, and some give up.
+    /// Fails the requests whose deadline has passed, and resends those that are due if this node is serving.
     pub(super) fn look_at_requests(&mut self, cx: &mut Context<'_>, counts: bool) {
         let now = cx.instant();
         let is_due = |(_, request): &(&u64, &Request)| now >= request.again.min(request.deadline);
@@ -190,7 +191,7 @@ impl Chain {
             }
             let outcome = match request.attempt.is_some() && request.tries > 0 {
                 true => {
-                    sometimes!(cx, "chain: a write ends as unknown");
+                    sometimes!(cx, "chain: a write times out with an unknown outcome");
                     Outcome::Unknown
                 }
                 false => Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 }),
@@ -215,16 +216,16 @@ impl Chain {
             }
             ChainAnswer::Unmet { held: Some(There { version, value }) } => (Outcome::Unmet { held: value }, version),
             ChainAnswer::Done { version, before: None } => {
-                sometimes!(cx, "chain: it is done, and nobody knows what was there before");
+                sometimes!(cx, "chain: a write was applied but its previous value is unknown");
                 (Outcome::Unknown, version)
             }
-            // Nothing was changed, and nothing will be; what is there may be another thing by now.
+            // The write was not applied and never will be, but the value that failed the condition is no longer known.
             ChainAnswer::Unmet { held: None } => {
                 (Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 }), Version::ABSENT)
             }
             ChainAnswer::Unknown => (Outcome::Unknown, Version::ABSENT),
             ChainAnswer::Elsewhere => {
-                // Whoever is asked next may know more; and if nobody does, there is time to find out.
+                // Retry soon: the next member may be able to serve, or the configuration may have caught up by then.
                 request.again = request.again.min(cx.instant() + super::pause(cx));
                 return;
             }
@@ -233,7 +234,7 @@ impl Chain {
     }
 
     fn end(&mut self, cx: &mut Context<'_>, counter: u64, response: ClientResponse) {
-        let request = self.requests.remove(&counter).expect("seen by the caller");
+        let request = self.requests.remove(&counter).expect("the caller has checked that the request exists");
         self.asked_bytes -= request.bytes();
         let all = cx.shared.cluster.replicas(request.place.0, request.place.1).chain().all().count();
         let is_done = matches!(response.outcome, Outcome::Stored | Outcome::Changed { .. });
@@ -248,7 +249,7 @@ impl Request {
 }
 
 marks! {
-    "chain: a write ends as unknown",
-    "chain: a write is sent again",
-    "chain: it is done, and nobody knows what was there before",
+    "chain: a write times out with an unknown outcome",
+    "chain: a write is resent",
+    "chain: a write was applied but its previous value is unknown",
 }

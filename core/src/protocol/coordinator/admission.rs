@@ -1,4 +1,5 @@
-//! What is judged before anything is sent: limits, levels, versions that clients present. Once, and only here.
+//! Admission control and request validation: load limits, consistency levels and client-supplied versions. All checks
+//! run here, once, before anything is sent.
 
 use super::{Goal, Write};
 use crate::cluster::Place;
@@ -15,13 +16,13 @@ use crate::types::version::{CausalContext, Content, Hlc, Summary, Version, judge
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// A request that may be carried out.
+/// A request that has passed admission.
 pub(super) struct Admitted {
     pub(super) id: Option<OperationId>,
     pub(super) key: Key,
     pub(super) group: GroupId,
     pub(super) partition: PartitionId,
-    /// Whose answers are enough.
+    /// The responses that it needs.
     pub(super) need: Need,
     pub(super) is_sloppy: bool,
     pub(super) timeout: Duration,
@@ -29,30 +30,30 @@ pub(super) struct Admitted {
     pub(super) presented: Option<Version>,
 }
 
-/// What a coordinator is busy with.
+/// The current load of a coordinator.
 pub(crate) struct Load {
-    /// Requests that wait for their answer.
+    /// Number of requests not answered yet.
     pub(super) requests: usize,
-    /// Bytes of writes that wait: for their homes, or for this node's own disk.
+    /// Bytes of writes waiting for replicas or for the local disk.
     pub(super) bytes: usize,
 }
 
 impl Load {
-    /// Whether fewer than half of the bytes wait that may.
+    /// Returns whether the waiting bytes are below half of their limit.
     pub(crate) fn has_room(&self, config: &Config) -> bool {
         self.bytes < config.waiting_bytes_max / 2
     }
 }
 
-/// How long an overloaded coordinator asks its clients to stay away.
+/// The retry delay that an overloaded coordinator suggests to its clients.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
 
-/// Whether a request can be carried out as asked.
+/// Validates a request and applies admission control.
 ///
 /// # Errors
-/// The answer for the client; nothing was sent or stored. An overload or refusal of a retry is answered `Unknown`: it
-/// says nothing about the attempt before.
-#[allow(clippy::result_large_err, reason = "it lives for one call, on the stack")]
+/// The response for the client; nothing was sent or stored. A rejected retry gets `Unknown`, because the rejection says
+/// nothing about the earlier attempt.
+#[allow(clippy::result_large_err, reason = "the error only lives on the stack for one call")]
 pub(super) fn admit(
     cx: &mut Context<'_>,
     asked: ClientRequest,
@@ -60,12 +61,12 @@ pub(super) fn admit(
     load: &Load,
 ) -> Result<Admitted, ClientResponse> {
     judge(cx, asked, load).map_err(|outcome| {
-        sometimes!(cx, attempted.is_some(), "coordinator: a refused retry is called unknown");
+        sometimes!(cx, attempted.is_some(), "coordinator: a retry that fails admission is reported as unknown");
         rejection(outcome, attempted)
     })
 }
 
-/// The answer of a request that is not carried out.
+/// Returns the response to a rejected request. It is `Unknown` if an earlier attempt may have taken effect.
 pub(crate) fn rejection(outcome: Outcome, attempted: Option<Version>) -> ClientResponse {
     let (outcome, version) = match attempted {
         Some(version) => (Outcome::Unknown, version),
@@ -74,7 +75,7 @@ pub(crate) fn rejection(outcome: Outcome, attempted: Option<Version>) -> ClientR
     ClientResponse::of(outcome, version)
 }
 
-/// What a request adds to what waits: a read nothing, however much waits.
+/// Returns the bytes that a request adds to the waiting writes. Reads add none, so the byte limit never rejects them.
 fn written_bytes(asked: &ClientRequest) -> usize {
     match &asked.command {
         Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => 0,
@@ -87,7 +88,7 @@ fn judge(cx: &mut Context<'_>, asked: ClientRequest, load: &Load) -> Result<Admi
     let config = &cx.shared.config;
     let wanted = written_bytes(&asked);
     if load.requests >= config.in_flight_max || (wanted > 0 && load.bytes + wanted > config.waiting_bytes_max) {
-        sometimes!(cx, "coordinator: too much is going on");
+        sometimes!(cx, "coordinator: a request is rejected as overloaded");
         return Err(Outcome::Overloaded { retry_after: OVERLOAD_PAUSE });
     }
     let refuse = |refused| Err(Outcome::Refused(refused));
@@ -97,18 +98,22 @@ fn judge(cx: &mut Context<'_>, asked: ClientRequest, load: &Load) -> Result<Admi
     let is_read = matches!(command, Command::Get { .. });
     let writes = keyspace.need(consistency, is_read);
     let need = match command {
-        // It reads, and writes what it has read.
+        // An expire is a read followed by a write.
         Command::Expire { .. } => keyspace.need(consistency, true).and_then(|reads| Ok(reads.max(writes?))),
         Command::Get { .. } | Command::Put { .. } | Command::Delete { .. } | Command::Attempt(_) => writes,
     };
     let blocking_repair = need.is_ok_and(|need| keyspace.read_blocks_on_repair(need));
     let is_sloppy = keyspace.is_sloppy(consistency);
     let Rules { versions, expires, .. } = keyspace.rules();
-    sometimes!(cx, need == Err(NoSuchLevel::LevelFixed), "coordinator: a register has one level");
-    sometimes!(cx, matches!(need, Err(NoSuchLevel::HomesOutOfRange { .. })), "coordinator: more homes than copies");
+    sometimes!(cx, need == Err(NoSuchLevel::LevelFixed), "coordinator: a request overrides a fixed consistency level");
+    sometimes!(
+        cx,
+        matches!(need, Err(NoSuchLevel::HomesOutOfRange { .. })),
+        "coordinator: a request needs more replicas than exist"
+    );
     let need = need.map_err(|level| Outcome::Refused(level.into()))?;
     if need.is_local() && !cx.shared.cluster.is_local_to((group, partition), cx.shared.me) {
-        sometimes!(cx, "coordinator: a region has no copies");
+        sometimes!(cx, "coordinator: a local level is requested in a region without replicas");
         return refuse(RequestRefusal::NoLocalCopies);
     }
     let config = &cx.shared.config;
@@ -148,15 +153,15 @@ fn judge(cx: &mut Context<'_>, asked: ClientRequest, load: &Load) -> Result<Admi
     let drift_max = config.clock_drift_max;
     let floor = seen.newest();
     let (stamp, bound, has_seen_far) = match versions {
-        // What a client claims to have read may be real, however far ahead: then a quorum knows of it.
+        // A far-future version in the client's context may be real. If it is, a quorum has it, so query first.
         Versions::Clock => {
             let half_drift = Duration::from_micros(drift_max.as_micros() / 2);
             let asks = floor.hlc > Hlc::of_wall(cx.now.wall).later_by(half_drift);
             (StampRule::Fresh, Some(Hlc::of_wall(cx.now.wall).later_by(drift_max)), asks)
         }
-        // They may run ahead of every wall; what a client claims to have read is let pass as far as a clock could have
-        // carried it.
-        Versions::Head => unreachable!("chains have requests of their own"),
+        // Versions that do not come from a clock may be ahead of every wall clock. Accept a client's version as long as
+        // some clock could have produced it.
+        Versions::Head => unreachable!("chain requests have their own coordinator"),
         Versions::Quorum | Versions::Home => {
             for version in [Some(floor), presented].into_iter().flatten() {
                 if let Err(ahead) = judge_stamp(cx.now.wall, version.hlc, drift_max + TAG_SLACK) {
@@ -184,15 +189,15 @@ fn judge(cx: &mut Context<'_>, asked: ClientRequest, load: &Load) -> Result<Admi
     Ok(Admitted { id, key, group, partition, need, is_sloppy, timeout, goal, presented })
 }
 
-/// Clocks of one cluster are assumed to lie within this of one another, in years rather than seconds: a register stays
-/// correct under any clocks, and this only bounds what a forged version can do.
+/// Assumed bound on clock skew within a cluster, deliberately measured in years. A register is correct under any
+/// clocks; this only limits the damage from a forged version.
 const TAG_SLACK: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 marks! {
-    "coordinator: a refused retry is called unknown",
-    "coordinator: a register has one level",
-    "coordinator: a region has no copies",
+    "coordinator: a retry that fails admission is reported as unknown",
+    "coordinator: a request overrides a fixed consistency level",
+    "coordinator: a local level is requested in a region without replicas",
     "coordinator: a value is too large",
-    "coordinator: more homes than copies",
-    "coordinator: too much is going on",
+    "coordinator: a request needs more replicas than exist",
+    "coordinator: a request is rejected as overloaded",
 }

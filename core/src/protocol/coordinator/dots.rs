@@ -1,16 +1,16 @@
-//! Minting: a put of a `siblings` key becomes an event at one home, before anybody else hears of it.
+//! Dot assignment: a put to a `siblings` key becomes a durable event on one replica before any other node sees it.
 //!
-//! A notary stamps the deed before copies of it are handed out. The home names the put, and its own storage makes the put
-//! an event of the key ([`crate::version::Siblings::mint`]); only once that is durable the record that came of it goes to the
-//! other homes. Were it sent before, a crash could forget the event, and the home's next one would seem to come after it:
-//! whoever then heard of both would drop the first as replaced.
+//! The replica assigns the put's version, and its own storage records the put as an event of the key
+//! (`Siblings::mint`). The resulting record is sent to the other replicas only once that is durable. If it were sent
+//! earlier, a crash could lose the event locally, and the replica's next event would appear to supersede it: a node
+//! that received both would drop the first.
 //!
-//! One put is one event. A put that has gone to the disk cannot be called off, so it is kept until the disk has spoken,
-//! however long its client may wait; until then its version is told to nobody. Where the disk refused it for good, another
-//! home may mint it.
+//! Each put is exactly one event. A put issued to storage cannot be cancelled, so its request is kept until storage
+//! completes, regardless of the client's timeout, and its version is not revealed before then. If storage definitely
+//! rejects it, another replica may assign the dot.
 //!
-//! Sources: riak_kv#679 (an event forgotten and its number given out again), #1046 and #1188 (siblings by the dozen from one
-//! put that several homes had minted).
+//! Sources: riak_kv#679 (a lost event whose counter was reused), #1046 and #1188 (sibling explosion from one put that
+//! several replicas had assigned dots to).
 
 use super::{Coordinator, Goal, Phase, sloppy};
 use crate::cluster::quorum::{Tally, Verdict};
@@ -29,23 +29,23 @@ use alloc::vec::Vec;
 use super::admission::rejection;
 
 impl Coordinator {
-    /// Who names puts of this request's partition here: the copy that this node has of it, if it counts; or the node itself,
-    /// where it stands in for homes of which none can be reached.
+    /// Returns the actor that assigns dots for the request's partition on this node: the local replica if it is in
+    /// sync, or the node itself if it acts as a fallback because no replica is reachable.
     pub(super) fn minter(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
-        let pending = self.pending(request).expect("only a request in flight is minted");
+        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
         match cx.shared.cluster.replicas(pending.group, pending.partition).home(cx.shared.me) {
             Some(home) => home.counted.then(|| cx.actor().of_copy(home.life)),
             None => {
                 let stands_in = sloppy::stands_in(cx, pending);
-                sometimes!(cx, stands_in, "mint: no home can be reached");
+                sometimes!(cx, stands_in, "dots: a fallback assigns a dot because no replica is reachable");
                 stands_in.then(|| cx.actor())
             }
         }
     }
 
-    /// A put has its version. Where this node stands in for its homes, it has to be noted with it that they lack it.
+    /// Stores a put that has its version. On a fallback, hints for the replicas must be written with it.
     pub(super) fn mint(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight is minted");
+        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
         let place = (pending.group, pending.partition);
         let replicas = cx.shared.cluster.replicas(place.0, place.1);
         pending.epoch = replicas.epoch;
@@ -58,7 +58,7 @@ impl Coordinator {
         cx.shared.to_self.push_back(ToSelf::Mint { request, version, held });
     }
 
-    /// The notes are ready, unless there is no room for them.
+    /// Continues on a fallback with the hint steps, or forwards the put if the hint quota is exhausted.
     pub(crate) fn mint_for_homes(
         &mut self,
         cx: &mut Context<'_>,
@@ -72,14 +72,14 @@ impl Coordinator {
         }
     }
 
-    /// Hands a put to our storage, with what belongs to it.
+    /// Issues a put to local storage, atomically with the steps in `more`.
     fn mint_with(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version, more: Vec<Step>) {
-        let pending = self.pending(request).expect("only a request in flight is minted");
-        let Goal::Write(write) = &pending.goal else { unreachable!("only writes are minted") };
+        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
+        let Goal::Write(write) = &pending.goal else { unreachable!("only writes are assigned a dot") };
         let ends = Self::ends(cx, write.lasts);
         let config = &cx.shared.config;
         let is_home = cx.shared.cluster.replicas(pending.group, pending.partition).home(cx.shared.me).is_some();
-        // While a partition moves, twice as many homes may mint.
+        // During a move, up to twice as many replicas may assign dots.
         let copies = cx.shared.cluster.place(&pending.key).map_or(1, |place| u32::from(place.keyspace.n));
         let put = Put {
             version,
@@ -98,36 +98,37 @@ impl Coordinator {
         self.minting.insert(token, (request, version));
     }
 
-    /// This node has no room for a put, and has stored nothing of it: another may take it.
+    /// Forwards a put that this node has no space for and has stored nothing of.
     fn mint_elsewhere(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         cx.account(|| CoordinatorNotice::Withdrawn { request, version });
-        let pending = self.pending(request).expect("a put at the disk is kept");
+        let pending = self.pending(request).expect("a request is kept while its put is in storage");
         let need = pending.need.at_least();
         pending.phase = Phase::AwaitStamp { floor: Version::ABSENT };
         self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
     }
 
-    /// Our storage has spoken.
+    /// Handles completion of a dot assignment in local storage.
     pub(crate) fn on_minted(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let (request, version) = self.minting.remove(&token).expect("storage ends what was asked for, once");
+        let (request, version) = self.minting.remove(&token).expect("each storage operation completes exactly once");
         let minted = match outcome {
             StoreOutcome::Applied { done: Several { first: Done::Minted(minted), .. }, .. } => *minted,
             StoreOutcome::Failed { error: StoreError::Full } => {
-                sometimes!(cx, "mint: the disk is full");
+                sometimes!(cx, "dots: the disk is full");
                 return self.mint_elsewhere(cx, request, version);
             }
-            // It is in the log: a restart may bring it to light.
+            // The put is in the log and may still appear after a restart.
             StoreOutcome::Failed { error: StoreError::Corrupt | StoreError::Io } => {
-                sometimes!(cx, "mint: damage hides what became of a put");
-                let need = self.pending(request).expect("a put at the disk is kept").need.at_least();
+                sometimes!(cx, "dots: a storage error leaves a put's outcome unknown");
+                let need =
+                    self.pending(request).expect("a request is kept while its put is in storage").need.at_least();
                 return self.fail(cx, request, Unavailable::TooManyRefusals { have: 0, need });
             }
-            other => unreachable!("a mint cannot end as {other:?}"),
+            other => unreachable!("a dot assignment cannot have the outcome {other:?}"),
         };
         match minted.seen {
             Some(seen) => self.spread(cx, request, minted.record, seen),
             None => {
-                sometimes!(cx, "mint: a key has too many values for one more");
+                sometimes!(cx, "dots: a key has too many siblings");
                 cx.account(|| CoordinatorNotice::Withdrawn { request, version });
                 let values = minted.record.values().len();
                 let refusal = Outcome::Refused(RequestRefusal::TooManySiblings { values });
@@ -137,20 +138,20 @@ impl Coordinator {
         }
     }
 
-    /// The put is durable here: the other homes hear of it, each of them all that this one holds of the key.
+    /// Replicates a put that is now durable locally, by sending the key's whole record to the other replicas.
     fn spread(&mut self, cx: &mut Context<'_>, request: RequestId, record: Siblings, seen: Summary) {
-        let pending = self.pending(request).expect("a put at the disk is kept");
+        let pending = self.pending(request).expect("a request is kept while its put is in storage");
         let minted_under = pending.epoch;
         let mut tally = Self::tally(cx, pending);
         if pending.epoch == minted_under {
             tally.ack(cx.shared.me);
         } else {
-            sometimes!(cx, "mint: the homes have changed meanwhile");
+            sometimes!(cx, "dots: the replicas changed during the assignment");
         }
         self.store_minted(cx, request, (seen.newest(), seen), tally, record.into());
     }
 
-    /// Sends a record with a put in it to the homes that lack some of it.
+    /// Starts the store phase for a record that contains the put, sending it to the replicas that have not acked.
     fn store_minted(
         &mut self,
         cx: &mut Context<'_>,
@@ -159,8 +160,8 @@ impl Coordinator {
         tally: Tally,
         record: Record,
     ) {
-        let pending = self.pending(request).expect("only a request in flight is stored");
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes are minted") };
+        let pending = self.pending(request).expect("only a request in flight can be stored");
+        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes are assigned a dot") };
         let version = minted.0;
         write.minted = Some(Box::new(minted));
         if let Some(id) = pending.id.clone() {
@@ -173,19 +174,20 @@ impl Coordinator {
         }
     }
 
-    /// A put is tried again that was minted before. What its home made of it is asked for and not made once more: whoever
-    /// tries again need not know what the write had seen, and without that it would replace nothing.
+    /// Starts the retry of a put that already has a dot. The existing event is looked up, not recreated: the retry may
+    /// lack the original causal context, and without it the put would supersede nothing.
     pub(super) fn find_again(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight is tried again");
+        let pending = self.pending(request).expect("only a request in flight can be retried");
         let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
         write.presented = Some(version);
         self.query(cx, request, Wanted::Record);
     }
 
-    /// The homes have told what they hold: where one has heard of the put, all of it goes to as many as must have it.
+    /// Continues a retry after its query phase. If a replica has the put, the merged record is stored on a quorum;
+    /// otherwise the outcome is unknown.
     pub(super) fn found_again(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight is done asking");
-        let Phase::Query(query) = &pending.phase else { unreachable!("the homes were asked") };
+        let pending = self.pending(request).expect("only a request in flight can finish a query");
+        let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
         let event = Summary::of_event(version);
         let found = query.record.clone().filter(|record| record.summary().covers(&event));
         let Some(Record::Siblings(record)) = found else {
@@ -203,7 +205,8 @@ impl Coordinator {
         self.store_minted(cx, request, (version, seen), tally, Record::Siblings(record));
     }
 
-    /// The time of a put is over while it is at the disk: its clients are told that nobody knows, and it goes on.
+    /// Replies `Unknown` to the callers of a put whose deadline passed while it was in storage. The put itself
+    /// continues.
     pub(super) fn tell_unminted(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight has a timer");
         let calls = core::mem::take(&mut pending.calls);
@@ -214,9 +217,9 @@ impl Coordinator {
 }
 
 marks! {
-    "mint: a key has too many values for one more",
-    "mint: damage hides what became of a put",
-    "mint: no home can be reached",
-    "mint: the disk is full",
-    "mint: the homes have changed meanwhile",
+    "dots: a key has too many siblings",
+    "dots: a storage error leaves a put's outcome unknown",
+    "dots: a fallback assigns a dot because no replica is reachable",
+    "dots: the disk is full",
+    "dots: the replicas changed during the assignment",
 }

@@ -1,11 +1,10 @@
-//! Saying anew when a value ends.
+//! The expire command: changes the TTL of an existing value.
 //!
-//! A new date on an old carton. The value is asked for first, and what was found is stored again under its own version with
-//! another end. So a value that somebody writes meanwhile has a higher version and stays, and of two who say different ends
-//! the later word holds.
+//! The record is read first and then stored again with its original version and a new expiry time. A concurrent write
+//! therefore has a higher version and wins, and of two TTL changes the later one wins.
 //!
-//! In a `siblings` keyspace a value's end belongs to its event. There the value is written anew, by somebody who has seen it:
-//! what is written meanwhile stands beside it.
+//! In a `siblings` keyspace the expiry time is part of the write event. There the value is rewritten with a context
+//! that covers it, and a concurrent write becomes its sibling.
 
 use super::pending::{Goal, Phase, Write};
 use super::{Coordinator, admission};
@@ -22,18 +21,18 @@ use crate::types::version::{Content, Expiry, Record, Version};
 use alloc::vec::Vec;
 
 impl Coordinator {
-    /// The homes have told what they hold: it ends so long from now, or never.
+    /// Continues an expire after its query phase: sets the TTL to `after`, or removes it.
     pub(super) fn ends_anew(&mut self, cx: &mut Context<'_>, request: RequestId, after: Option<Duration>) {
         let at = cx.time();
-        let pending = self.pending(request).expect("only a request in flight is done asking");
-        let Phase::Query(query) = &pending.phase else { unreachable!("the homes were asked") };
+        let pending = self.pending(request).expect("only a request in flight can finish a query");
+        let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
         let (record, seen) = (query.record.clone(), query.seen.clone());
         let (acks, hints) = (query.tally.acks(), query.tally.hints());
         let values = record.as_ref().and_then(|record| record.values(at));
         let is_endless = record.as_ref().is_some_and(|record| record.newest_ends(at).is_none());
         let (Some(record), Some(values)) = (record.clone(), values.filter(|_| after.is_some() || !is_endless)) else {
-            sometimes!(cx, "expire: nothing is there that ends, or could");
-            // Who was shown no value gets no context that replaces it.
+            sometimes!(cx, "expire: there is no value, or no TTL to remove");
+            // The client was shown no value, so it gets no context that would overwrite one.
             let response = ClientResponse { acks, hints, ..ClientResponse::of(Outcome::Missing, Version::ABSENT) };
             self.answer(cx, request, response);
             return self.end(cx, request);
@@ -47,7 +46,7 @@ impl Coordinator {
         }
         let Several { first: value, more } = values;
         if !more.is_empty() {
-            sometimes!(cx, "expire: which of several values is to end");
+            sometimes!(cx, "expire: the key has multiple siblings");
             let refusal = Outcome::Refused(RequestRefusal::TooManySiblings { values: 1 + more.len() });
             self.answer(cx, request, admission::rejection(refusal, None));
             return self.end(cx, request);
@@ -67,34 +66,34 @@ impl Coordinator {
             superseded: None,
             minted: None,
         });
-        self.written_bytes += self.pending(request).expect("seen above").written_bytes();
+        self.written_bytes += self.pending(request).expect("checked above").written_bytes();
         self.choose(cx, request, floor);
     }
 
-    /// A write whose value is to last as long as the one that it replaces: that is known now.
+    /// Gives a write that keeps the existing TTL the remaining lifetime found by its query phase.
     pub(super) fn lasts_as_before(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let at = cx.time();
-        let pending = self.pending(request).expect("only a request in flight is done asking");
+        let pending = self.pending(request).expect("only a request in flight can finish a query");
         let (Phase::Query(query), Goal::Write(write)) = (&pending.phase, &mut pending.goal) else {
-            unreachable!("a write has asked what there is")
+            unreachable!("the request is a write in its query phase")
         };
         let ends = query.record.as_ref().and_then(|record| record.newest_ends(at));
-        sometimes!(cx, ends.is_some(), "expire: a value takes the end of the one before");
+        sometimes!(cx, ends.is_some(), "expire: a write inherits the previous value's TTL");
         write.lasts = ends.map_or(Lifetime::Forever, |ends| Lifetime::For(ends.since(at)));
     }
 
-    /// When a value ends that is given its version now.
+    /// Returns the expiry time of a value that gets its version now.
     pub(super) fn ends(cx: &mut Context<'_>, lasts: Lifetime) -> Option<crate::types::version::Hlc> {
         match lasts {
             Lifetime::Forever => None,
             Lifetime::For(span) => Some(cx.time().later_by(span)),
-            Lifetime::AsBefore => unreachable!("a write that has a version has asked what there was"),
+            Lifetime::AsBefore => unreachable!("an inherited TTL is resolved before the version is chosen"),
         }
     }
 }
 
 marks! {
-    "expire: a value takes the end of the one before",
-    "expire: nothing is there that ends, or could",
-    "expire: which of several values is to end",
+    "expire: a write inherits the previous value's TTL",
+    "expire: there is no value, or no TTL to remove",
+    "expire: the key has multiple siblings",
 }

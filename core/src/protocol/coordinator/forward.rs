@@ -1,20 +1,22 @@
-//! Forwarding: a write that this node can name no version for is coordinated by a home of its key.
+//! Write forwarding: a write for which this node cannot assign a version is coordinated by one of the key's replicas,
+//! the *delegate*.
 //!
-//! Whose pen is empty asks a neighbour to write the letter, and hands the answer on. A node has no version to give when
-//! its disk takes no longer lease, or when its clock is held back after a restart for longer than the request may take.
-//! The write would fail although any home could name it. Who can name versions forwards nothing: of an `lww` write with
-//! three copies that is six messages instead of six and a second round trip, of a register ten instead of twelve and a
-//! third one; and while the home is silent nobody else may be asked.
+//! A node cannot assign a version if its disk rejects a lease extension, or if its restart hold lasts longer than the
+//! request's timeout. The write would then fail although any replica could assign one. A node that can assign versions
+//! never forwards. With three replicas, forwarding adds a second round trip to an `lww` write, and a third round trip
+//! and two messages (twelve instead of ten) to a register write; and while the delegate is silent, no other node may be
+//! asked.
 //!
-//! The writes of a `siblings` keyspace are named by homes alone (`mint.rs`), so there every other node forwards them.
+//! In a `siblings` keyspace only replicas assign dots (see `dots`), so every other node forwards its writes.
 //!
-//! The home coordinates the write as if a client of its own had asked, and its answer goes back the same way, so each
-//! call still has one answer from the node that it was made to. While the home is silent the *same* boot of the same
-//! home is asked again, which knows what it has done already (`taken.rs`). Only when it says for good that it has not
-//! done the write is another home asked, and in the end our own clock; a home that never answers, or whose connection
-//! is lost, leaves the write indeterminate. What was forwarded is not forwarded again.
+//! The delegate coordinates the write as if it came from its own client and replies to the forwarding node, so each
+//! call still gets one reply from the node that it was sent to. While the delegate is silent, the request is resent to
+//! the *same* boot of the same node, which deduplicates it (see `forwarded`). Only a definite reply that the write was
+//! not done allows trying another replica, and finally the local clock. If the delegate never replies or its connection
+//! is lost, the outcome is indeterminate. A forwarded write is not forwarded again.
 //!
-//! State: in the request, who coordinates it and who would not; for peers' writes, the table of `taken.rs`.
+//! State: each request records its delegate and the replicas that declined. Writes forwarded by peers are tracked in
+//! `forwarded`.
 
 use super::forwarded::Met;
 use super::{Coordinator, Goal, Phase, Write, sloppy};
@@ -29,16 +31,16 @@ use crate::types::keyspace::{Consistency, Need, Versions};
 use crate::types::version::{CausalContext, Content, Version};
 use serde::{Deserialize, Serialize};
 
-/// Who waits for the answer of a request.
+/// The recipient of a request's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Caller {
     /// A client of this node.
     Client(CallId),
-    /// Another node, which calls the write by this name.
+    /// A node that forwarded the write, with its id for that write.
     Node { node: NodeId, once: RequestId },
 }
 
-/// The boot of a home that coordinates a write in our place, and the name under which it knows the write.
+/// The boot of the replica that coordinates a forwarded write, and the id under which it knows the write.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Delegate {
     pub(super) home: NodeId,
@@ -48,10 +50,11 @@ pub(super) struct Delegate {
 }
 
 impl Coordinator {
-    /// Begins a write that has no version yet: with a question where a quorum knows the highest, else by our clock.
+    /// Starts a write that has no version yet. It queries the replicas first if its version depends on theirs, and
+    /// otherwise uses the local clock.
     pub(super) fn begin_write(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight begins");
-        let Goal::Write(write) = &pending.goal else { unreachable!("reads have no version") };
+        let pending = self.pending(request).expect("only a request in flight can start a write");
+        let Goal::Write(write) = &pending.goal else { unreachable!("only writes get a version") };
         let &Write { versions, lasts, has_seen_far, has_asked, ref content, ref seen, .. } = write;
         let floor = seen.newest();
         let deletes_unseen = *content == Content::Tombstone && seen.is_absent() && !has_asked;
@@ -61,27 +64,28 @@ impl Coordinator {
             _ if lasts == Lifetime::AsBefore => self.query(cx, request, Wanted::Record),
             Versions::Quorum | Versions::Head => self.query(cx, request, Wanted::Summary),
             Versions::Clock if runs_ahead => {
-                sometimes!(cx, "forward: a write asks first, since a version runs ahead");
+                sometimes!(cx, "forward: a write queries first because of a future version");
                 self.query(cx, request, Wanted::Summary);
             }
             Versions::Home if deletes_unseen => {
-                sometimes!(cx, "forward: a deletion asks what there is to delete");
+                sometimes!(cx, "forward: a delete without context queries first");
                 self.query(cx, request, Wanted::Summary);
             }
             Versions::Clock | Versions::Home => self.choose(cx, request, floor),
         }
     }
 
-    /// This node cannot name the write in time, and says why: a home that may coordinates it, if there is one that counts,
-    /// that we know, and that was not asked in vain before. What was forwarded to us goes no further.
+    /// Forwards a write for which this node cannot assign a version in time. The delegate must be in sync, have an
+    /// accepted boot, and not have declined before. If there is none, or the write was itself forwarded here, it fails
+    /// with `reason`.
     pub(super) fn forward(&mut self, cx: &mut Context<'_>, request: RequestId, why: Unavailable) {
-        let pending = self.pending(request).expect("only a request in flight is forwarded");
-        let Goal::Write(write) = &pending.goal else { unreachable!("reads need no version") };
+        let pending = self.pending(request).expect("only a request in flight can be forwarded");
+        let Goal::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         let may = |home: &Home| home.counted && !pending.is_forwarded() && !write.declined_by.contains(&home.node);
         let may_stand_in = |node: &NodeId| !pending.is_forwarded() && !write.declined_by.contains(node);
         let others = sloppy::substitutes(cx, pending).filter(|node| may_stand_in(node) && *node != cx.shared.me);
-        // Whose answers count follows from where the coordinator is.
+        // For a local level, the coordinator's region determines which replicas count.
         let own = cx.shared.cluster.region(cx.shared.me);
         let is_near = |node: &NodeId| cx.shared.cluster.region(*node) == own;
         let homes = replicas.homes().filter(may).map(|home| home.node);
@@ -90,30 +94,30 @@ impl Coordinator {
                 let &(incarnation, boot) = cx.shared.accepted.get(&node)?;
                 Some(Delegate { home: node, incarnation, boot, once: request })
             });
-        // One that is there, if there is one: while a home is silent nobody else may be asked. And one that is near.
+        // Prefer a responsive delegate, since no other may be tried while it is silent; then prefer the local region.
         let rank = |&Delegate { home, .. }: &Delegate| (cx.shared.liveness.doubt(home), !is_near(&home));
         let delegate = delegates.min_by_key(rank);
         let Some(delegate) = delegate else { return self.fail(cx, request, why) };
         if !write.declined_by.is_empty() && !cx.shared.liveness.reachable(delegate.home) {
-            // Asking somebody who is away would only turn a clear no into "nobody knows".
+            // Trying an unreachable node would only turn a definite failure into an unknown outcome.
             return self.fail(cx, request, why);
         }
-        sometimes!(cx, !write.declined_by.is_empty(), "forward: a second home is asked");
+        sometimes!(cx, !write.declined_by.is_empty(), "forward: a second delegate is tried");
         self.forward_to(cx, request, delegate);
     }
 
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, request: RequestId, delegate: Delegate) {
-        let pending = self.pending(request).expect("only a request in flight is forwarded");
+        let pending = self.pending(request).expect("only a request in flight can be forwarded");
         pending.phase = Phase::Forwarded(delegate);
         cx.account(|| CoordinatorNotice::Forwarded { request, once: delegate.once });
         self.ask_delegate(cx, request);
     }
 
-    /// Asks the home that coordinates in our place, for the first time or again.
+    /// Sends or resends the write to its delegate.
     pub(super) fn ask_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let (Phase::Forwarded(delegate), Goal::Write(write)) = (&pending.phase, &pending.goal) else {
-            unreachable!("a write that was forwarded")
+            unreachable!("the request is a forwarded write")
         };
         let Delegate { home, incarnation, boot, once } = *delegate;
         let message = ForwardMessage::Write {
@@ -152,7 +156,7 @@ impl Coordinator {
             } => {
                 let Sender { incarnation: me, boot: mine, .. } = cx.shared.sender;
                 if (incarnation, boot) != (me, mine) {
-                    sometimes!(cx, "forward: an earlier boot was asked");
+                    sometimes!(cx, "forward: a write is addressed to an earlier boot");
                     let end = ForwardedEnd::Unknown { version: Version::ABSENT };
                     return cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
                 }
@@ -175,9 +179,9 @@ impl Coordinator {
                         let asked = ClientRequest { id: None, key, timeout, consistency, command };
                         self.start(cx, Caller::Node { node: from, once }, asked);
                     }
-                    Met::UnderWay => sometimes!(cx, "forward: asked again for what is under way"),
+                    Met::UnderWay => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
                     Met::Ended(end) => {
-                        sometimes!(cx, "forward: asked again for what has ended");
+                        sometimes!(cx, "forward: a duplicate arrives for a finished write");
                         cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
                     }
                 }
@@ -188,7 +192,7 @@ impl Coordinator {
 
     fn on_forwarded_end(&mut self, cx: &mut Context<'_>, from: NodeId, request: RequestId, end: ForwardedEnd) {
         let Sender { incarnation, boot, .. } = cx.shared.sender;
-        // An answer that comes after its request has ended, or went on otherwise, has nothing left to do.
+        // Ignore a reply for a request that has finished or has moved on.
         let Some(pending) = self.pending(request) else { return };
         let asks = matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.home == from);
         if !asks || (request.incarnation, request.boot) != (incarnation, boot) {
@@ -196,24 +200,25 @@ impl Coordinator {
         }
         let response = match end {
             ForwardedEnd::Stored { held, acks, hints } => {
-                sometimes!(cx, "forward: stored by another coordinator");
+                sometimes!(cx, "forward: the delegate stores the write");
                 let (version, context) = (held.newest(), CausalContext::of(held));
                 ClientResponse { context, acks, hints, ..ClientResponse::of(Outcome::Stored, version) }
             }
             ForwardedEnd::Unknown { version } => {
-                sometimes!(cx, "forward: the other coordinator does not know either");
+                sometimes!(cx, "forward: the delegate reports an unknown outcome");
                 ClientResponse::of(Outcome::Unknown, version)
             }
             ForwardedEnd::TooManySiblings { values } => {
-                sometimes!(cx, "forward: a key has too many values for one more");
+                sometimes!(cx, "forward: the delegate reports too many siblings");
                 let refusal = RequestRefusal::TooManySiblings { values: values as usize };
                 ClientResponse::of(Outcome::Refused(refusal), Version::ABSENT)
             }
             ForwardedEnd::NotDone => {
-                sometimes!(cx, "forward: a home does not do it");
+                sometimes!(cx, "forward: the delegate declines");
                 let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes are forwarded") };
                 write.declined_by.push(from);
-                // As it stood before: nothing was stored, and it fails for certain if nobody else can do it.
+                // Back to the initial state: nothing was stored, so the write fails definitely if no other node can
+                // take it.
                 pending.phase = Phase::AwaitStamp { floor: write.seen.newest() };
                 return self.begin_write(cx, request);
             }
@@ -222,7 +227,7 @@ impl Coordinator {
         self.end(cx, request);
     }
 
-    /// Gives a caller its answer.
+    /// Sends a response to a client or to the node that forwarded the write.
     pub(super) fn respond(&mut self, cx: &mut Context<'_>, caller: Caller, response: ClientResponse) {
         let (node, once) = match caller {
             Caller::Client(call) => return cx.reply(call, response),
@@ -237,7 +242,7 @@ impl Coordinator {
             }
             Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => ForwardedEnd::NotDone,
             Outcome::Values(_) | Outcome::Missing | Outcome::Changed { .. } | Outcome::Unmet { .. } => {
-                unreachable!("only plain writes are forwarded")
+                unreachable!("only puts and deletes are forwarded")
             }
         };
         let limit = cx.shared.config.remembered_operations_max;
@@ -248,14 +253,14 @@ impl Coordinator {
 }
 
 marks! {
-    "forward: a deletion asks what there is to delete",
-    "forward: a home does not do it",
-    "forward: a key has too many values for one more",
-    "forward: a second home is asked",
-    "forward: a write asks first, since a version runs ahead",
-    "forward: an earlier boot was asked",
-    "forward: asked again for what has ended",
-    "forward: asked again for what is under way",
-    "forward: stored by another coordinator",
-    "forward: the other coordinator does not know either",
+    "forward: a delete without context queries first",
+    "forward: the delegate declines",
+    "forward: the delegate reports too many siblings",
+    "forward: a second delegate is tried",
+    "forward: a write queries first because of a future version",
+    "forward: a write is addressed to an earlier boot",
+    "forward: a duplicate arrives for a finished write",
+    "forward: a duplicate arrives for a write in progress",
+    "forward: the delegate stores the write",
+    "forward: the delegate reports an unknown outcome",
 }

@@ -1,10 +1,11 @@
-//! Writes that other nodes have forwarded to this one: each is carried out once, however often it is asked for.
+//! Deduplication of writes forwarded to this node: each is executed once, however often it is sent.
 //!
-//! Like the book of a registry: an entry stays under its number, and whoever asks again is told what stands there. The
-//! oldest ended entries are forgotten first. Per node the highest forgotten number is kept, and what is at or below it
-//! and not in the book may have been done: it is never done now, and called unknown.
+//! A write is recorded under its sender's request number, and a duplicate gets the recorded result. The oldest finished
+//! entries are evicted first, and the highest evicted number of each node is kept. A write at or below that number that
+//! is not in the table may have been executed: it is not executed now, and its outcome is reported as unknown.
 //!
-//! One boot of each node has a page. Identity lets nothing through from an earlier one, so its page is no longer needed.
+//! Only the latest boot of each node is tracked. The identity protocol drops messages from earlier boots, so their
+//! entries are not needed.
 
 use crate::io::message::ForwardedEnd;
 use crate::types::id::{Boot, Incarnation, NodeId, RequestId};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Taken {
     pages: BTreeMap<NodeId, Page>,
-    /// What has ended, oldest first.
+    /// Finished writes, oldest first.
     ended: VecDeque<(NodeId, u64)>,
 }
 
@@ -24,20 +25,20 @@ struct Page {
     incarnation: Incarnation,
     boot: Boot,
     entries: BTreeMap<u64, Entry>,
-    /// The highest number that was forgotten.
+    /// The highest evicted request number.
     forgotten: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
-    /// Which request of the other node waits for the end.
+    /// The sender's request that waits for the result.
     request: RequestId,
     end: Option<ForwardedEnd>,
 }
 
-/// What is known of a write that is asked for.
+/// The status of a forwarded write.
 pub(super) enum Met {
-    /// Nothing: it is to be done.
+    /// Not seen before; it must be executed.
     New,
     UnderWay,
     Ended(ForwardedEnd),
@@ -50,14 +51,15 @@ impl Page {
 }
 
 impl Taken {
-    /// A node asks for a write; `request` is who waits for it there by now.
+    /// Looks up a forwarded write and registers it if it is new. `request` is the sender's request that now waits for
+    /// it.
     pub(super) fn meet(&mut self, node: NodeId, once: RequestId, request: RequestId) -> Met {
         let RequestId { incarnation, boot, counter, .. } = once;
         if !self.pages.get(&node).is_some_and(|page| page.is_of(once)) {
             self.pages.insert(node, Page { incarnation, boot, entries: BTreeMap::new(), forgotten: 0 });
             self.ended.retain(|(of, _)| *of != node);
         }
-        let page = self.pages.get_mut(&node).expect("put there just now");
+        let page = self.pages.get_mut(&node).expect("the sender's table was just inserted");
         match page.entries.get_mut(&counter) {
             Some(entry) => {
                 entry.request = request;
@@ -71,17 +73,17 @@ impl Taken {
         }
     }
 
-    /// A write has ended. Returns who is to be told; nobody where the boot that asked is over.
+    /// Records a write's result. Returns the request to reply to, or `None` if the sender has restarted since.
     pub(super) fn end(&mut self, node: NodeId, once: RequestId, end: &ForwardedEnd, limit: usize) -> Option<RequestId> {
         let page = self.pages.get_mut(&node).filter(|page| page.is_of(once))?;
-        let entry = page.entries.get_mut(&once.counter).expect("what ends has begun");
-        assert!(entry.end.is_none(), "a write ends once");
+        let entry = page.entries.get_mut(&once.counter).expect("a finished write was registered");
+        assert!(entry.end.is_none(), "a write finishes only once");
         entry.end = Some(end.clone());
         let request = entry.request;
         self.ended.push_back((node, once.counter));
         while self.ended.len() > limit {
-            let (node, counter) = self.ended.pop_front().expect("longer than its limit");
-            let page = self.pages.get_mut(&node).expect("what has ended has a page");
+            let (node, counter) = self.ended.pop_front().expect("the queue is over its limit, so it is not empty");
+            let page = self.pages.get_mut(&node).expect("a finished write has a sender table");
             page.entries.remove(&counter);
             page.forgotten = page.forgotten.max(counter);
         }
@@ -118,7 +120,7 @@ mod tests {
         assert_eq!(met(&mut taken, request(1, 1)), "under way");
         assert_eq!(taken.end(NODE, request(1, 1), &ForwardedEnd::NotDone, 1), Some(request(1, 1)));
         assert_eq!(met(&mut taken, request(1, 1)), "not done", "a refusal is remembered too");
-        // The oldest is forgotten, and never taken for new again.
+        // The oldest entry is evicted, and is never treated as new again.
         assert_eq!(met(&mut taken, request(1, 3)), "new");
         assert_eq!(taken.end(NODE, request(1, 3), &stored(), 1), Some(request(1, 3)));
         assert_eq!(
@@ -132,7 +134,7 @@ mod tests {
         let mut taken = Taken::default();
         assert_eq!(met(&mut taken, request(1, 1)), "new");
         assert_eq!(met(&mut taken, request(2, 1)), "new");
-        assert_eq!(taken.end(NODE, request(1, 1), &stored(), 9), None, "nobody waits for it any more");
+        assert_eq!(taken.end(NODE, request(1, 1), &stored(), 9), None, "the earlier boot gets no reply");
         assert_eq!(met(&mut taken, request(2, 1)), "under way");
     }
 

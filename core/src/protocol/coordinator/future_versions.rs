@@ -1,21 +1,22 @@
-//! Versions that run too far ahead of this node's clock, by key.
+//! Future versions: a per-key record of versions that are too far ahead of this node's clock.
 //!
-//! A majority of clocks was wrong, stamped a value an hour ahead, and was mended. A plain write of that key would be
-//! stamped below it, be acknowledged and never be seen. So a home that reports such a version acknowledges nothing, and
-//! the coordinator remembers it here: the next write of the key asks a quorum first and takes the successor of the highest
-//! version that it, or this table, knows of.
+//! Suppose that a majority of clocks was wrong, timestamped a value an hour ahead, and was then corrected. An ordinary
+//! write to that key would get a lower timestamp, be acknowledged and never become visible. A replica's report of such
+//! a version therefore does not count as an acknowledgement, and the coordinator records the version here. The next
+//! write to the key queries a quorum first and takes the successor of the highest version known to the quorum or to
+//! this table.
 //!
-//! Nothing here is needed for safety: a key that was forgotten is found out anew by the next write, which then ends as
-//! indeterminate once more.
+//! The table is not needed for safety. If a key is evicted, the next write discovers the version again and again has an
+//! indeterminate outcome.
 
 use crate::types::id::Key;
 use crate::types::version::Version;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of keys and versions that are remembered; beyond that the first keys by name are forgotten.
+/// Maximum size of the table in bytes. Beyond it, the lowest keys are evicted.
 const BYTES_MAX: usize = 4 << 20;
-/// What an entry takes beside its key, roughly.
+/// Approximate size of an entry, excluding its key.
 const ENTRY_BYTES: usize = 96;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -29,12 +30,12 @@ fn bytes_of(key: &Key) -> usize {
 }
 
 impl FarVersions {
-    /// The highest version reported of a key, if one ran ahead.
+    /// Returns the highest future version recorded for a key.
     pub(super) fn get(&self, key: &Key) -> Option<Version> {
         self.versions.get(key).copied()
     }
 
-    /// A home has reported this one.
+    /// Records a future version that a replica has reported.
     pub(super) fn note(&mut self, key: &Key, version: Version) {
         if let Some(known) = self.versions.get_mut(key) {
             *known = version.max(*known);
@@ -43,12 +44,12 @@ impl FarVersions {
         self.bytes += bytes_of(key);
         self.versions.insert(key.clone(), version);
         while self.bytes > BYTES_MAX {
-            let (forgotten, _) = self.versions.pop_first().expect("bytes are those of entries");
+            let (forgotten, _) = self.versions.pop_first().expect("a table with a nonzero size has an entry");
             self.bytes -= bytes_of(&forgotten);
         }
     }
 
-    /// Time has passed it.
+    /// Removes a key once the clock has passed its version.
     pub(super) fn forget(&mut self, key: &Key) {
         if self.versions.remove(key).is_some() {
             self.bytes -= bytes_of(key);

@@ -1,10 +1,11 @@
-//! Writes that were answered while some home had not acknowledged them: who stays silent has missed them.
+//! Late acks: tracks answered writes that some replicas have not acknowledged, and creates hints for those that stay
+//! silent.
 //!
-//! A delivery that was signed for at most doors. The client has its answer as soon as enough homes hold the write; the
-//! request lingers until the others would be asked again. Whoever has not spoken by then is named to a home that holds the
-//! write, which brings it to him later ([`crate::hints`]). Of a home that is known to be away nothing is waited for.
+//! The client is answered as soon as a quorum has the write, but the request lingers until the next resend would be
+//! due. The replicas that have not acked by then are reported to a replica that has the write, which records a hint and
+//! replays it later. Replicas known to be unreachable are not waited for.
 //!
-//! State: none of its own; of such a write its key and who has acknowledged it are kept, its value is not.
+//! State: none of its own. A lingering write keeps its key and its tally, but not its value.
 
 use super::pending::{Goal, Phase};
 use super::{Coordinator, TRAILING_MAX};
@@ -17,19 +18,23 @@ use crate::types::version::Summary;
 use alloc::vec::Vec;
 
 impl Coordinator {
-    /// A write has ended for its client.
+    /// Starts waiting for late acks after a write has been answered.
     pub(super) fn trail(&mut self, cx: &mut Context<'_>, request: RequestId, sent: Summary) {
         let has_room = self.lingering < TRAILING_MAX;
-        let pending = self.pending(request).expect("only a request in flight is answered");
-        let Phase::Store { tally, .. } = &pending.phase else { unreachable!("it was being stored") };
+        let pending = self.pending(request).expect("only a request in flight can be answered");
+        let Phase::Store { tally, .. } = &pending.phase else { unreachable!("the request is in its store phase") };
         let may_speak = tally.silent().any(|target| cx.shared.liveness.reachable(target.node));
-        sometimes!(cx, !may_speak && tally.missing().next().is_some(), "trail: a home is known to be away");
+        sometimes!(
+            cx,
+            !may_speak && tally.missing().next().is_some(),
+            "late acks: a replica is known to be unreachable"
+        );
         if !may_speak || !has_room {
             return self.let_go(cx, request);
         }
         let bytes = pending.written_bytes();
         let stored = core::mem::replace(&mut pending.phase, Phase::Mint);
-        let Phase::Store { tally, .. } = stored else { unreachable!("seen above") };
+        let Phase::Store { tally, .. } = stored else { unreachable!("checked above") };
         pending.phase = Phase::Trail { sent, tally };
         pending.goal = Goal::Get {
             blocking_repair: false,
@@ -43,7 +48,7 @@ impl Coordinator {
         self.lingering += 1;
     }
 
-    /// A home has acknowledged a write after its client had its answer, or will not (`held` is absent).
+    /// Handles a replica's response to an answered write. `stored` is `None` for a refusal.
     pub(super) fn trail_heard(
         &mut self,
         cx: &mut Context<'_>,
@@ -63,7 +68,7 @@ impl Coordinator {
         }
     }
 
-    /// Forgets a write; whichever home has not acknowledged it has missed it.
+    /// Finishes a write, and creates hints for the replicas that have not acked it.
     pub(super) fn let_go(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let ended = self.take_out(cx, request);
         if let Phase::Store { tally, .. } | Phase::Trail { tally, .. } = ended.phase {
@@ -72,7 +77,7 @@ impl Coordinator {
     }
 }
 
-/// Some homes may lack a write that others hold: one of those sees to it, this node if it can.
+/// Asks one replica that has the write, preferably this node, to hold hints for those that may have missed it.
 fn missed(cx: &mut Context<'_>, key: Key, tally: &Tally) {
     let homes: Vec<NodeId> = tally.missing().collect();
     if homes.is_empty() {
@@ -80,12 +85,12 @@ fn missed(cx: &mut Context<'_>, key: Key, tally: &Tally) {
     }
     let me = cx.shared.me;
     if let Some(keeper) = tally.acked().min_by_key(|&home| (home != me, !cx.shared.liveness.reachable(home))) {
-        sometimes!(cx, keeper != me, "trail: another node keeps what a home has missed");
+        sometimes!(cx, keeper != me, "late acks: another node is asked to hold the hint");
         cx.send(keeper, Body::Hint(HintMessage::Keep { key, homes }));
     }
 }
 
 marks! {
-    "trail: a home is known to be away",
-    "trail: another node keeps what a home has missed",
+    "late acks: a replica is known to be unreachable",
+    "late acks: another node is asked to hold the hint",
 }

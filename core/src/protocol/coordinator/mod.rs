@@ -1,30 +1,31 @@
-//! The life of a client's request: ask the homes, count, answer once, repair what lagged.
+//! Quorum coordinator: sends a client request to the key's replicas, counts their responses, replies once, and repairs
+//! lagging replicas.
 //!
-//! A good clerk: takes the order, asks enough people to be sure, gives one answer, and afterwards tidies up what the
-//! slow ones missed. Every request is a sequence of at most two *phases*, each a question to all homes of the key and a
-//! tally of their answers:
+//! A request has at most two *phases*. Each sends a message to the replicas of the key and tallies their responses:
 //!
-//! | request            | first phase                    | second phase                                     |
-//! |--------------------|--------------------------------|--------------------------------------------------|
-//! | get                | query: who holds what          | write back what was found, unless enough hold it |
-//! | put, delete (lww)  | store, under a stamp of ours   |                                                  |
-//! | put, delete (reg.) | query: the highest tag         | store, under a tag above it                      |
-//! | put (siblings)     | mint, at this home alone       | store what came of it: see `mint.rs`             |
-//! | retry with version | store, under that version      |                                                  |
-//! | expire             | query: what there is           | store it again, with another end                 |
+//! | request | first phase | second phase |
+//! |---|---|---|
+//! | get | query the replicas' records | write back the result, unless enough replicas have it |
+//! | put, delete (`lww`) | store with a local timestamp | |
+//! | put, delete (`register`) | query the highest version | store with a higher version |
+//! | put (`siblings`) | assign a dot on this replica alone | store the resulting record (see `dots`) |
+//! | retry with a version | store with that version | |
+//! | expire | query the current record | store it with a new expiry time |
 //!
-//! Where this node can name no version in time a home coordinates the write in its place: see `forward.rs`.
-//! A put or delete of an `lww` key of which a version far ahead of our clock is known asks first as well: see far.rs.
+//! If this node cannot assign a version in time, it forwards the write to a replica, which coordinates it (see
+//! `forward`). A put or delete of an `lww` key that is known to have a version far ahead of the local clock also
+//! queries first (see `future_versions`).
 //!
-//! One code path serves `lww` and `register`; what sets them apart stands in [`crate::keyspace`]. An answer counts only for the phase it was asked in. Homes that stay silent are
-//! asked again until the deadline. A write that may have reached a home is never called failed: its end is `Stored` or
-//! `Unknown`, and `Unknown` carries the version, which a retry may present.
+//! `lww` and `register` share one code path; their differences are in the keyspace's `Rules`. A response counts only
+//! for the phase that requested it. Requests to silent replicas are resent until the deadline. A write that may have
+//! reached a replica is never reported as failed: its outcome is `Stored` or `Unknown`, and `Unknown` carries the
+//! version so that a retry can reuse it.
 //!
-//! A phase belongs to one epoch of its partition. When the homes of the partition change, every open phase begins anew
-//! under the new epoch, within the same request and under the version that was chosen: clients never see an epoch.
+//! A phase belongs to one epoch of its partition. When the partition's replicas change, every open phase restarts in
+//! the new epoch, within the same request and with the version already chosen. Clients never see epochs.
 //!
-//! State: requests in flight, requests that wait for a lease of stamps, and the versions chosen for operation ids.
-//! Nothing survives a crash. After the answer a request lingers until silent homes would be asked again, to see who lags.
+//! State: requests in flight, requests waiting for a timestamp lease, and the versions chosen for operation ids. All of
+//! it is lost in a crash. After the reply a request lingers for one resend interval, to find out which replicas lag.
 //!
 //! Sources: Attiya, Bar-Noy, Dolev, *Sharing Memory Robustly* (JACM 1995); Lynch, Shvartsman, *Robust emulation of
 //! shared memory* (FTCS 1997); DeCandia et al., *Dynamo* (SOSP 2007), section 4.5.
@@ -72,50 +73,51 @@ use repair_budget::Budget;
 use serde::{Deserialize, Serialize};
 use slots::Slots;
 
-/// The most answered requests that linger, each with the value it read. Above that, whoever answers a read late is
-/// left to the next read.
+/// Limit on lingering requests for answered reads, each of which keeps its value. Beyond it, a replica that responds
+/// late is left for the next read to repair.
 const LINGERING_MAX: usize = 1_024;
 
-/// The same for answered writes, which keep no value: of any more whoever is silent counts as having missed them at once.
+/// The corresponding limit for answered writes, which keep no value. Beyond it, a silent replica is immediately treated
+/// as having missed the write.
 const TRAILING_MAX: usize = 4_096;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Coordinator {
     started: u64,
-    /// Open requests, and answered ones that linger.
+    /// Open requests, and answered ones that still linger.
     in_flight: Slots<Pending>,
-    /// How many of them linger.
+    /// Number of lingering requests in `in_flight`.
     lingering: usize,
-    /// Bytes of the writes among them.
+    /// Total bytes of the writes in `in_flight`.
     written_bytes: usize,
-    /// Requests that need a version while none may be given out, in order of arrival.
+    /// Requests waiting until a version can be issued, in arrival order.
     awaiting_stamp: Vec<RequestId>,
     operations: Operations,
-    /// Puts that our storage is making events of their keys, and the version of each.
+    /// Puts whose dot assignment is being written to local storage, each with its version.
     minting: BTreeMap<StoreToken, (RequestId, Version)>,
-    /// Writes that are coordinated here for other nodes.
+    /// Writes that other nodes have forwarded to this coordinator.
     taken: Taken,
     far: FarVersions,
     pace: Pace,
     budget: Budget,
 }
 
-/// What an answer tells, besides what it answers.
+/// An epoch mismatch revealed by a replica's reply, for the router to act on.
 pub(crate) enum Heard {
     Nothing,
-    /// The home knows more of the partition's homes.
+    /// The replica has a newer partition configuration.
     Newer(PartitionConfig),
-    /// The home knows less.
+    /// The replica has an older partition configuration.
     Behind(GroupId, PartitionId),
 }
 
 impl Coordinator {
-    /// Its requests count from here.
+    /// Creates a coordinator that numbers its requests from `request_counter`.
     pub(crate) fn new(started: u64) -> Self {
         Self { started, ..Self::default() }
     }
 
-    /// A client asks for something. `allowed` says why this node may not even begin, if it may not.
+    /// Handles a client request. If this node may not serve clients, `allowed` holds the reason.
     pub(crate) fn on_client(
         &mut self,
         cx: &mut Context<'_>,
@@ -129,14 +131,14 @@ impl Coordinator {
         }
     }
 
-    /// What this coordinator is busy with.
+    /// Returns the current load, for admission control.
     pub(crate) fn load(&self, shared: &NodeState) -> Load {
         Load { requests: self.len(), bytes: self.written_bytes + shared.store_bytes_waiting }
     }
 
     fn turn_away(&mut self, cx: &mut Context<'_>, call: Caller, asked: &ClientRequest, why: Unavailable) {
         let attempted = self.attempted(asked);
-        sometimes!(cx, attempted.is_some(), "coordinator: a retry is turned away and called unknown");
+        sometimes!(cx, attempted.is_some(), "coordinator: a rejected retry is reported as unknown");
         self.respond(cx, call, admission::rejection(Outcome::Unavailable(why), attempted));
     }
 
@@ -157,13 +159,14 @@ impl Coordinator {
         if let Need::Homes(need) = need
             && !replicas.can_reach(need)
         {
-            sometimes!(cx, "coordinator: too few copies count");
+            sometimes!(cx, "coordinator: too few replicas are in sync");
             let why = Unavailable::TooManyRefusals { have: 0, need };
             return self.respond(cx, call, admission::rejection(Outcome::Unavailable(why), attempted));
         }
         let is_home = replicas.home(*me).is_some();
         let is_read = matches!(admitted.goal, Goal::Get { .. });
-        let tally = || cluster.tally(place, need, *me, is_read).expect("seen when it was admitted");
+        let tally =
+            || cluster.tally(place, need, *me, is_read).expect("admission has checked that the level is possible");
         if let Err((have, must)) = liveness.worth_asking(place, tally, cx.now.monotonic)
             && !(admitted.is_sloppy && sloppy::is_worth_asking(cx, place, need, is_read))
         {
@@ -182,7 +185,7 @@ impl Coordinator {
             self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.content());
         }
         if !is_home {
-            sometimes!(cx, "coordinator: no copy of its own");
+            sometimes!(cx, "coordinator: the coordinator is not a replica");
         }
         let pending = Pending {
             request,
@@ -191,14 +194,14 @@ impl Coordinator {
             key: admitted.key,
             group: admitted.group,
             partition: admitted.partition,
-            // Each phase names its own.
+            // Each phase sets its own epoch.
             epoch: Epoch(0),
             need: admitted.need,
             is_sloppy: admitted.is_sloppy,
             hints: 0,
             deadline: cx.instant() + admitted.timeout,
             goal: admitted.goal,
-            // Replaced before this input ends, by the first phase.
+            // A placeholder; the first phase replaces it within this input.
             phase: Phase::AwaitStamp { floor: Version::ABSENT },
             phase_number: 0,
         };
@@ -206,7 +209,7 @@ impl Coordinator {
         self.in_flight.insert(pending);
         self.arm(cx, request);
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
-        sometimes!(cx, is_full, "coordinator: the last slot is taken");
+        sometimes!(cx, is_full, "coordinator: the in-flight limit is reached");
         match (&mut self.in_flight[slot].goal, attempt) {
             (Goal::Get { .. }, _) => self.read(cx, request),
             (Goal::Expire { .. }, _) => self.query(cx, request, Wanted::Record),
@@ -229,8 +232,8 @@ impl Coordinator {
         }
     }
 
-    /// What an earlier attempt of the same operation chose, if there was one that may have been carried out. A refusal
-    /// of the retry then says nothing about the operation.
+    /// Returns the version chosen by an earlier attempt of the same operation that may have taken effect. If there is
+    /// one, rejecting the retry does not mean that the operation failed.
     pub(crate) fn attempted(&self, asked: &ClientRequest) -> Option<Version> {
         let presented = match &asked.command {
             Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => return None,
@@ -239,7 +242,7 @@ impl Coordinator {
         presented.or_else(|| self.operations.attempted(asked.id.as_ref()?))
     }
 
-    /// Whether the operation id is known, and what follows from that.
+    /// Looks up the request's operation id. A retry of a request in flight is joined to it.
     fn recognise(&mut self, cx: &mut Context<'_>, call: Caller, admitted: &admission::Admitted) -> Known {
         let Some(id) = &admitted.id else { return Known::New };
         match self.operations.find(id, &admitted.key, admitted.goal.content()) {
@@ -259,24 +262,24 @@ impl Coordinator {
                 Known::Attempted(attempt)
             }
             Err(refused) => {
-                sometimes!(cx, "coordinator: an operation id is too old to be judged");
+                sometimes!(cx, "coordinator: an operation id is rejected");
                 self.respond(cx, call, admission::rejection(Outcome::Refused(refused), None));
                 Known::Handled
             }
         }
     }
 
-    /// A home answered.
+    /// Handles a replica's reply.
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, reply: ReplicaReply) -> Heard {
         let round = reply.round();
         let Round { request, phase, epoch } = round;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
         if (request.incarnation, request.boot) != (incarnation, boot) {
-            sometimes!(cx, "coordinator: an answer to an earlier boot");
+            sometimes!(cx, "coordinator: a reply is for an earlier boot");
             return Heard::Nothing;
         }
         if let ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. } = reply {
-            sometimes!(cx, "coordinator: a home knows a newer epoch");
+            sometimes!(cx, "coordinator: a replica has a newer epoch");
             return Heard::Newer(config);
         }
         let Some(pending) = self.pending(request) else { return Heard::Nothing };
@@ -291,14 +294,14 @@ impl Coordinator {
             return Heard::Nothing;
         }
         if (pending.phase_number, pending.epoch) != (phase, epoch) {
-            sometimes!(cx, "coordinator: an answer to an earlier phase");
+            sometimes!(cx, "coordinator: a reply is for an earlier phase");
             return Heard::Nothing;
         }
         match reply {
             ReplicaReply::Found { found, .. } => self.on_found(cx, request, from, found),
             ReplicaReply::Stored { held, .. } => self.on_stored(cx, request, from, held),
             ReplicaReply::Refused { refusal: ReplicaRefusal::Behind { .. }, .. } => {
-                sometimes!(cx, "coordinator: a home knows an older epoch");
+                sometimes!(cx, "coordinator: a replica has an older epoch");
                 return Heard::Behind(pending.group, pending.partition);
             }
             ReplicaReply::Refused { .. } => self.on_refused(cx, request, from),
@@ -313,7 +316,7 @@ impl Coordinator {
         }
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return };
         if tally.nack(from) != Verdict::Unreachable {
-            return sometimes!(cx, "coordinator: refused by some, but enough may still agree");
+            return sometimes!(cx, "coordinator: a replica refuses but a quorum is still possible");
         }
         if self.ask_beyond_own(cx, request) {
             return;
@@ -321,29 +324,29 @@ impl Coordinator {
         if self.replace_silent(cx, request) {
             return self.ask(cx, request, Whom::Silent);
         }
-        let pending = self.pending(request).expect("seen above");
+        let pending = self.pending(request).expect("checked above");
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &pending.phase else { return };
         sometimes!(cx, "coordinator: too many refusals");
         let (have, need) = tally.progress();
         self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
     }
 
-    /// The request cannot succeed. What the client is told depends on whether anything may have been stored.
+    /// Fails a request. The outcome depends on whether anything may have been stored.
     fn fail(&mut self, cx: &mut Context<'_>, request: RequestId, why: Unavailable) {
-        let pending = self.pending(request).expect("only a request in flight fails");
+        let pending = self.pending(request).expect("only a request in flight can fail");
         let (outcome, version, acks) = match (&pending.goal, &pending.phase) {
             (goal @ (Goal::Write(_) | Goal::Expire { .. }), Phase::Store { tally, record, .. }) => {
-                sometimes!(cx, "coordinator: a write ends as unknown");
+                sometimes!(cx, "coordinator: a write has an unknown outcome");
                 (Outcome::Unknown, goal.written(record.summary()).0, tally.acks())
             }
-            // Tried again: an earlier attempt may have been carried out, whatever this one comes to.
+            // A retry: the earlier attempt may have taken effect, whatever happens to this one.
             (Goal::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
                 sometimes!(cx, "coordinator: a retry fails before it stored anything");
                 (Outcome::Unknown, *version, 0)
             }
             (_, Phase::Query(Query { seen, tally, .. })) => {
                 let is_read = matches!(pending.goal, Goal::Get { .. });
-                sometimes!(cx, is_read, "coordinator: a read fails while it asks");
+                sometimes!(cx, is_read, "coordinator: a read fails in its query phase");
                 sometimes!(cx, !is_read, "coordinator: a write fails before it stored anything");
                 (Outcome::Unavailable(why), seen.newest(), tally.acks())
             }
@@ -352,7 +355,7 @@ impl Coordinator {
                 (Outcome::Unavailable(why), record.summary().newest(), tally.acks())
             }
             (_, Phase::Forwarded(_)) => {
-                sometimes!(cx, "coordinator: what became of a forwarded write is not known");
+                sometimes!(cx, "coordinator: a forwarded write has an unknown outcome");
                 (Outcome::Unknown, Version::ABSENT, 0)
             }
             (_, Phase::Mint) => (Outcome::Unknown, Version::ABSENT, 0),
@@ -366,23 +369,23 @@ impl Coordinator {
         let is_write = !matches!(pending.goal, Goal::Get { .. });
         self.answer(cx, request, ClientResponse { context, acks, superseded, ..ClientResponse::of(outcome, version) });
         if is_write {
-            // Some homes may have it: then the others get it too.
+            // Some replicas may have the write, so make sure that the others get it too.
             self.let_go(cx, request);
         } else {
             self.end(cx, request);
         }
     }
 
-    /// Gives every waiting call its one answer.
+    /// Sends the response to every call that waits for the request.
     fn answer(&mut self, cx: &mut Context<'_>, request: RequestId, response: ClientResponse) {
-        let pending = self.pending(request).expect("only a request in flight is answered");
+        let pending = self.pending(request).expect("only a request in flight can be answered");
         let calls = core::mem::take(&mut pending.calls);
-        sometimes!(cx, calls.is_empty(), "coordinator: done, and nobody waits any more");
-        sometimes!(cx, calls.len() > 1, "coordinator: one answer for several calls");
+        sometimes!(cx, calls.is_empty(), "coordinator: a request completes with no client waiting");
+        sometimes!(cx, calls.len() > 1, "coordinator: one response goes to multiple calls");
         for call in calls {
             self.respond(cx, call, response.clone());
         }
-        let pending = self.pending(request).expect("seen above");
+        let pending = self.pending(request).expect("checked above");
         if let Some(id) = pending.id.clone() {
             let attempt = match (&response.outcome, &pending.phase) {
                 (Outcome::Unknown, Phase::Forwarded(delegate)) if response.version.is_absent() => {
@@ -393,21 +396,24 @@ impl Coordinator {
                 _ => None,
             };
             let limit = cx.shared.config.remembered_operations_max;
-            sometimes!(cx, attempt.is_none(), "coordinator: an operation id is free again");
+            sometimes!(cx, attempt.is_none(), "coordinator: an operation id is released");
             let forgets = self.operations.end(&id, attempt, limit);
-            sometimes!(cx, forgets, "coordinator: the oldest operation id is forgotten");
+            sometimes!(cx, forgets, "coordinator: the oldest operation id is evicted");
         }
     }
 
-    /// Forgets a request.
+    /// Removes a finished request.
     fn end(&mut self, cx: &mut Context<'_>, request: RequestId) {
         self.take_out(cx, request);
     }
 
-    /// Forgets a request, and hands over what was known of it.
+    /// Removes a finished request and returns its state.
     fn take_out(&mut self, cx: &mut Context<'_>, request: RequestId) -> Pending {
         let pending = self.in_flight.remove(request.slot as usize);
-        assert!(pending.request == request && pending.calls.is_empty(), "a request ends after its answer");
+        assert!(
+            pending.request == request && pending.calls.is_empty(),
+            "a request is removed only after it has been answered"
+        );
         self.lingering -= usize::from(pending.is_answered());
         self.written_bytes -= pending.written_bytes();
         self.awaiting_stamp.retain(|&waiting| waiting != request);
@@ -422,15 +428,15 @@ impl Coordinator {
         }
     }
 
-    /// The time has come to ask again, or to give up.
+    /// Handles a request's timer: resends to silent replicas, or fails the request at its deadline.
     fn on_request_due(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("a finished request leaves no timer");
+        let pending = self.pending(request).expect("a finished request has no timer");
         if matches!(pending.phase, Phase::Linger { .. }) {
-            sometimes!(cx, "coordinator: the last homes were not waited for");
+            sometimes!(cx, "coordinator: a lingering read ends before all replicas respond");
             return self.end(cx, request);
         }
         if matches!(pending.phase, Phase::Trail { .. }) {
-            sometimes!(cx, "coordinator: a home stays silent after the answer to a write");
+            sometimes!(cx, "coordinator: a replica stays silent after a write is answered");
             return self.let_go(cx, request);
         }
         if matches!(pending.phase, Phase::Mint) {
@@ -442,7 +448,7 @@ impl Coordinator {
         }
         if cx.instant() >= pending.deadline {
             if matches!(pending.goal, Goal::Get { is_behind: true, .. }) {
-                sometimes!(cx, "coordinator: nobody has seen what a reader has");
+                sometimes!(cx, "coordinator: no replica covers a read's causal context");
                 return self.fail(cx, request, Unavailable::Behind);
             }
             let (have, need) = match &pending.phase {
@@ -455,25 +461,25 @@ impl Coordinator {
         if self.ask_beyond_own(cx, request) || self.hedge(cx, request) {
             return;
         }
-        let pending = self.pending(request).expect("seen above");
+        let pending = self.pending(request).expect("checked above");
         pending.silent().for_each(|node| cx.shared.liveness.late(node));
         match &pending.phase {
-            Phase::Query(_) => sometimes!(cx, "coordinator: silent homes are asked again"),
-            Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is sent again"),
-            Phase::Store { write_back: false, .. } => sometimes!(cx, "coordinator: a write is sent again"),
-            Phase::AwaitStamp { .. } => sometimes!(cx, "coordinator: still waiting for a lease"),
+            Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
+            Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),
+            Phase::Store { write_back: false, .. } => sometimes!(cx, "coordinator: a write is resent"),
+            Phase::AwaitStamp { .. } => sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease"),
             Phase::Forwarded(_) => {
                 sometimes!(cx, "coordinator: a write is forwarded again");
                 self.ask_delegate(cx, request);
             }
-            Phase::Mint | Phase::Linger { .. } | Phase::Trail { .. } => unreachable!("seen above"),
+            Phase::Mint | Phase::Linger { .. } | Phase::Trail { .. } => unreachable!("checked above"),
         }
         self.replace_silent(cx, request);
         self.ask(cx, request, Whom::Silent);
         self.arm(cx, request);
     }
 
-    /// Nobody waits for this call any more. Writes go on: they may have happened already.
+    /// Handles a client that stopped waiting. A write continues, because it may already have taken effect.
     pub(crate) fn on_client_gone(&mut self, cx: &mut Context<'_>, call: CallId) {
         let abandoned = self.in_flight.iter_mut().find_map(|(_, pending)| {
             let at = pending.calls.iter().position(|&waiting| waiting == Caller::Client(call))?;
@@ -482,12 +488,12 @@ impl Coordinator {
             Some((pending.request, is_get, pending.calls.is_empty()))
         });
         let Some((request, is_get, nobody_waits)) = abandoned else {
-            return sometimes!(cx, "coordinator: a client went away after its answer");
+            return sometimes!(cx, "coordinator: a client disconnects after its response");
         };
-        sometimes!(cx, !nobody_waits, "coordinator: one of several callers went away");
-        sometimes!(cx, nobody_waits && !is_get, "coordinator: a write goes on without its client");
+        sometimes!(cx, !nobody_waits, "coordinator: one of a request's clients disconnects");
+        sometimes!(cx, nobody_waits && !is_get, "coordinator: a write continues without its client");
         if nobody_waits && is_get {
-            sometimes!(cx, "coordinator: a read is given up with its client");
+            sometimes!(cx, "coordinator: a read is cancelled when its client disconnects");
             self.end(cx, request);
         }
     }
@@ -502,18 +508,18 @@ impl Coordinator {
             CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: tally.acked().collect() }
         };
         match phase {
-            // A repair is worth counting for everybody.
+            // Read repairs are reported even when request tracing is off.
             PhaseKind::WriteBack => cx.notice(notice()),
             PhaseKind::Query | PhaseKind::Store => cx.account(notice),
         }
     }
 
-    /// How many requests wait for their answer.
+    /// Returns the number of requests that have not been answered yet.
     pub(crate) fn len(&self) -> usize {
         self.in_flight.len() - self.lingering
     }
 
-    /// Whether some home has not acknowledged a write that was answered.
+    /// Returns whether any answered write still lacks a replica's acknowledgement.
     pub(crate) fn is_trailing(&self) -> bool {
         self.in_flight.iter().any(|(_, pending)| matches!(pending.phase, Phase::Trail { .. }))
     }
@@ -521,14 +527,20 @@ impl Coordinator {
     pub(crate) fn invariants(&self, shared: &NodeState) {
         assert!(self.len() <= shared.config.in_flight_max && self.lingering <= TRAILING_MAX);
         let is_woken = || shared.stamps.is_renewing() || shared.timers.is_set(CoordinatorTimer::Wall);
-        assert!(self.awaiting_stamp.is_empty() || is_woken(), "whoever waits for a stamp will be woken");
+        assert!(
+            self.awaiting_stamp.is_empty() || is_woken(),
+            "requests waiting for a timestamp need a lease renewal or a timer"
+        );
     }
 
-    /// Looks at every open request.
+    /// Checks the invariants of every request in flight.
     pub(crate) fn scan(&self, shared: &NodeState) {
         for (slot, pending) in self.in_flight.iter() {
             assert!(pending.request.slot as usize == slot);
-            assert!(shared.timers.is_set(CoordinatorTimer::Request(pending.request)), "each open request will end");
+            assert!(
+                shared.timers.is_set(CoordinatorTimer::Request(pending.request)),
+                "every request in flight has a timer set"
+            );
         }
         let lingering = self.in_flight.iter().filter(|(_, pending)| pending.is_answered());
         assert!(lingering.count() == self.lingering);
@@ -537,45 +549,45 @@ impl Coordinator {
 }
 
 marks! {
-    "coordinator: a client went away after its answer",
-    "coordinator: a home knows a newer epoch",
-    "coordinator: a home knows an older epoch",
-    "coordinator: a home stays silent after the answer to a write",
+    "coordinator: a client disconnects after its response",
+    "coordinator: a replica has a newer epoch",
+    "coordinator: a replica has an older epoch",
+    "coordinator: a replica stays silent after a write is answered",
     "coordinator: a read fails in its write-back",
-    "coordinator: a read fails while it asks",
-    "coordinator: a read is given up with its client",
+    "coordinator: a read fails in its query phase",
+    "coordinator: a read is cancelled when its client disconnects",
     "coordinator: a request timed out",
-    "coordinator: nobody has seen what a reader has",
+    "coordinator: no replica covers a read's causal context",
     "coordinator: a retry fails before it stored anything",
-    "coordinator: a retry is turned away and called unknown",
+    "coordinator: a rejected retry is reported as unknown",
     "coordinator: a retry joined its first attempt",
     "coordinator: a retry repeats the store phase",
-    "coordinator: a write ends as unknown",
+    "coordinator: a write has an unknown outcome",
     "coordinator: a write fails before it stored anything",
-    "coordinator: a write goes on without its client",
+    "coordinator: a write continues without its client",
     "coordinator: a write is forwarded again",
-    "coordinator: a write is sent again",
-    "coordinator: a write-back is sent again",
-    "coordinator: an answer to an earlier boot",
-    "coordinator: an answer to an earlier phase",
-    "coordinator: an operation id is free again",
-    "coordinator: an operation id is too old to be judged",
-    "coordinator: done, and nobody waits any more",
-    "coordinator: no copy of its own",
-    "coordinator: one answer for several calls",
-    "coordinator: one of several callers went away",
-    "coordinator: refused by some, but enough may still agree",
-    "coordinator: silent homes are asked again",
-    "coordinator: still waiting for a lease",
-    "coordinator: the last homes were not waited for",
-    "coordinator: the last slot is taken",
-    "coordinator: the oldest operation id is forgotten",
-    "coordinator: too few copies count",
+    "coordinator: a write is resent",
+    "coordinator: a write-back is resent",
+    "coordinator: a reply is for an earlier boot",
+    "coordinator: a reply is for an earlier phase",
+    "coordinator: an operation id is released",
+    "coordinator: an operation id is rejected",
+    "coordinator: a request completes with no client waiting",
+    "coordinator: the coordinator is not a replica",
+    "coordinator: one response goes to multiple calls",
+    "coordinator: one of a request's clients disconnects",
+    "coordinator: a replica refuses but a quorum is still possible",
+    "coordinator: a query is resent to silent replicas",
+    "coordinator: a write is still waiting for a timestamp lease",
+    "coordinator: a lingering read ends before all replicas respond",
+    "coordinator: the in-flight limit is reached",
+    "coordinator: the oldest operation id is evicted",
+    "coordinator: too few replicas are in sync",
     "coordinator: too many refusals",
-    "coordinator: what became of a forwarded write is not known",
+    "coordinator: a forwarded write has an unknown outcome",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] = &[
     &MARKS,
     &admission::MARKS,

@@ -1,9 +1,10 @@
-//! Operation ids: a retry at the same coordinator finds what its first attempt chose.
+//! Operation ids: a retry at the same coordinator reuses the version that its first attempt chose.
 //!
-//! Bounded: the oldest finished operations are forgotten first. Per client the highest forgotten number is kept, so a
-//! retry that comes too late is told so instead of being carried out a second time. That memory is bounded as well:
-//! beyond as many clients as there are remembered operations, and at least [`CLIENTS_MIN`], the first client by name is
-//! forgotten, and a retry of its would be a new operation, as it is at every other coordinator and after a restart.
+//! The table is bounded, and the oldest finished operations are evicted first. The highest evicted sequence number of
+//! each client is kept, so a retry that arrives too late is rejected and not applied a second time. Those watermarks
+//! are bounded too, by the operation limit or [`CLIENTS_MIN`], whichever is larger. Beyond that the client with the
+//! lowest name is evicted, and its retries count as new operations, as they do at any other coordinator and after a
+//! restart.
 
 use super::forward::Delegate;
 use crate::io::effect::RequestRefusal;
@@ -13,7 +14,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Clients whose highest forgotten number is kept, however few operations are remembered: some dozen bytes each.
+/// Minimum number of clients whose eviction watermark is kept, however low the operation limit is. Each takes a few
+/// dozen bytes.
 const CLIENTS_MIN: usize = 1_024;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -21,7 +23,7 @@ pub(super) struct Operations {
     known: BTreeMap<OperationId, Operation>,
     /// Finished operations, oldest first.
     finished: VecDeque<OperationId>,
-    /// Per client, the highest number that was forgotten.
+    /// The highest evicted sequence number of each client.
     forgotten: BTreeMap<Bytes, u64>,
 }
 
@@ -38,31 +40,31 @@ enum State {
     Ended(Attempt),
 }
 
-/// What an attempt that may have happened leaves for the next one.
+/// The state that an attempt which may have taken effect leaves for a retry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Attempt {
-    /// Its version: the store phase is repeated.
+    /// The attempt's version; a retry repeats the store phase with it.
     Chosen(Version),
-    /// Who coordinated it, and alone can tell.
+    /// The delegate that coordinated the attempt, and that alone knows its outcome.
     Forwarded(Delegate),
-    /// Nobody can tell any more.
+    /// The outcome can no longer be determined.
     Lost,
 }
 
-/// What a retry finds.
+/// The result of looking up an operation id.
 pub(super) enum Earlier {
     Never,
     InFlight(RequestId),
     Attempted(Attempt),
 }
 
-/// What is to be done with a request that carries an id.
+/// The action to take for a request with an operation id.
 pub(super) enum Known {
-    /// Carry it out.
+    /// Execute it as a new operation.
     New,
-    /// Go on from an earlier attempt.
+    /// Continue from an earlier attempt.
     Attempted(Attempt),
-    /// It was answered, or joined to its first attempt.
+    /// None: it has been answered, or joined to its first attempt.
     Handled,
 }
 
@@ -74,10 +76,11 @@ fn hash(content: Option<&Content>) -> u64 {
 }
 
 impl Operations {
-    /// What is known of an operation.
+    /// Looks up an operation.
     ///
     /// # Errors
-    /// [`RequestRefusal::IdReused`] when the id named another operation, [`RequestRefusal::IdTooOld`] when it may have been forgotten.
+    /// [`RequestRefusal::IdReused`] if the id was used for a different operation, [`RequestRefusal::IdTooOld`] if it
+    /// may have been evicted.
     pub(super) fn find(
         &self,
         id: &OperationId,
@@ -97,7 +100,8 @@ impl Operations {
         })
     }
 
-    /// What the attempt before chose; absent when it is still on its way to a version. `None` if there was no attempt.
+    /// Returns the version that the previous attempt chose, `Version::ABSENT` if that is not known or not chosen yet,
+    /// and `None` if there was no attempt.
     pub(super) fn attempted(&self, id: &OperationId) -> Option<Version> {
         Some(match self.known.get(id)?.state {
             State::InFlight { chosen, .. } => chosen.unwrap_or(Version::ABSENT),
@@ -106,7 +110,7 @@ impl Operations {
         })
     }
 
-    /// An operation begins, for the first time or again.
+    /// Records the start of an operation or of its retry.
     pub(super) fn begin(&mut self, id: OperationId, request: RequestId, key: &Key, content: Option<&Content>) {
         let state = State::InFlight { request, chosen: None };
         let operation = Operation { key: key.clone(), content_hash: hash(content), state };
@@ -115,17 +119,17 @@ impl Operations {
         }
     }
 
-    /// Its version is chosen.
+    /// Records the version chosen for an operation.
     pub(super) fn chose(&mut self, id: &OperationId, version: Version) {
-        let operation = self.known.get_mut(id).expect("an operation in flight is known");
-        let State::InFlight { chosen, .. } = &mut operation.state else { unreachable!("it is in flight") };
+        let operation = self.known.get_mut(id).expect("an operation in flight is in the table");
+        let State::InFlight { chosen, .. } = &mut operation.state else { unreachable!("the operation is in flight") };
         *chosen = Some(version);
     }
 
-    /// It was answered. Without an attempt nothing happened, and a retry may begin anew. True if an older one was
-    /// forgotten for it.
+    /// Records that an operation has been answered. If `attempt` is `None` it had no effect, and a retry starts afresh.
+    /// Returns true if an older operation was evicted.
     pub(super) fn end(&mut self, id: &OperationId, attempt: Option<Attempt>, limit: usize) -> bool {
-        let operation = self.known.get_mut(id).expect("an operation in flight is known");
+        let operation = self.known.get_mut(id).expect("an operation in flight is in the table");
         match attempt {
             Some(attempt) => {
                 operation.state = State::Ended(attempt);
@@ -137,7 +141,7 @@ impl Operations {
         }
         let forgets = self.finished.len() > limit;
         while self.finished.len() > limit {
-            let oldest = self.finished.pop_front().expect("longer than its limit");
+            let oldest = self.finished.pop_front().expect("the queue is over its limit, so it is not empty");
             self.known.remove(&oldest);
             let highest = self.forgotten.entry(oldest.client).or_default();
             *highest = oldest.sequence.max(*highest);

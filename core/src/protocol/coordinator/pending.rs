@@ -1,4 +1,4 @@
-//! One request in flight: what its client wants, and where it stands.
+//! The state of one request in flight: its operation and its current phase.
 
 use crate::cluster::quorum::Tally;
 use crate::io::input::Lifetime;
@@ -17,44 +17,44 @@ use super::forward::{Caller, Delegate};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Pending {
     pub(super) request: RequestId,
-    /// Whoever waits for the answer: none once it is given; more than one when retries joined.
+    /// The callers waiting for the response. Empty once it is sent; more than one if retries have joined.
     pub(super) calls: Vec<Caller>,
     pub(super) id: Option<OperationId>,
     pub(super) key: Key,
     pub(super) group: GroupId,
     pub(super) partition: PartitionId,
-    /// The partition's epoch under which the phase began.
+    /// The partition's epoch when the current phase started.
     pub(super) epoch: Epoch,
-    /// Whose answers are enough.
+    /// The responses that the request needs.
     pub(super) need: Need,
-    /// Others may stand in for homes.
+    /// Whether fallback replicas may be used.
     pub(super) is_sloppy: bool,
-    /// For how many homes others stood in when it was asked what there is.
+    /// Number of replicas that fallbacks substituted for in the query phase.
     pub(super) hints: u8,
     pub(super) deadline: Instant,
     pub(super) goal: Goal,
     pub(super) phase: Phase,
-    /// Counts the phases from 1, those that began anew too; answers name theirs.
+    /// The number of the current phase, counted from 1 and including restarts. Responses carry it.
     pub(super) phase_number: u32,
 }
 
-/// What the client wants.
+/// The operation that a request performs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Goal {
     Get {
         blocking_repair: bool,
-        /// What the reader has seen and is to see again.
+        /// The reader's causal context, which the result must cover.
         known: Option<Box<Summary>>,
-        /// Enough homes have answered, and they have not seen that.
+        /// Whether a quorum has responded without covering that context.
         is_behind: bool,
-        /// See [`crate::input::Command::Get`].
+        /// Whether to return only the newest sibling; see `Command::Get`.
         newest_only: bool,
-        /// One answer is enough, and the copy here has given none.
+        /// Whether the read needs one response and the local replica has failed to give it.
         own_failed: bool,
-        /// It is about the copy here, and no other will do.
+        /// Whether the read must use the local replica only.
         own_only: bool,
     },
-    /// To say how long the value lasts that is there: see `expire.rs`.
+    /// Changes the TTL of the current value.
     Expire {
         after: Option<Duration>,
     },
@@ -64,45 +64,49 @@ pub(super) enum Goal {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Write {
     pub(super) content: Content,
-    /// How long its value lasts. Known by the time at which it has a version.
+    /// The value's TTL. An inherited one is resolved before the version is chosen.
     pub(super) lasts: Lifetime,
-    /// What the writer had seen; the new version is above it.
+    /// The writer's causal context. The new version is above it.
     pub(super) seen: Summary,
-    /// Where its version comes from.
+    /// The source of the write's version.
     pub(super) versions: Versions,
     pub(super) stamp: StampRule,
-    /// Homes that were asked to coordinate it and would not.
+    /// Replicas that declined to coordinate the write.
     pub(super) declined_by: Vec<NodeId>,
-    /// Versions above this run too far ahead of our wall to be of the write's time; absent where no clock orders them.
+    /// Versions above this are too far ahead of the local wall clock to be contemporary with the write. `None` if
+    /// versions are not ordered by a clock.
     pub(super) bound: Option<Hlc>,
-    /// An earlier attempt's version from above the bound: a quorum has to know of it.
+    /// The version of an earlier attempt, if a query must confirm it before it is reused, for example because it is
+    /// above `future_bound`.
     pub(super) presented: Option<Version>,
-    /// Its client has seen a version that runs ahead.
+    /// Whether the client's context contains a future version.
     pub(super) has_seen_far: bool,
-    /// A quorum has said what it holds.
+    /// Whether the query phase has completed.
     pub(super) has_asked: bool,
-    /// A home holds a version from above the bound, which hides this one.
+    /// Set if a replica holds a version above `future_bound`, which hides this write.
     pub(super) superseded: Option<ClockAhead>,
-    /// Its version once a home has minted it, where homes do, and what the writer has seen then.
+    /// In a `siblings` keyspace, the write's version once its dot is assigned, and the writer's resulting context.
     pub(super) minted: Option<Box<(Version, Summary)>>,
 }
 
-/// Where a request stands.
+/// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// Waits for a lease of stamps, or for the wall after a restart. Nothing was stored.
+    /// Waiting for a timestamp lease, or for the end of the restart hold. Nothing has been stored.
     AwaitStamp { floor: Version },
-    /// This node's storage makes it an event of the key. Nobody else knows of it, and it cannot be called off.
+    /// Local storage is recording the put as an event of the key. No other node knows of it, and it cannot be
+    /// cancelled.
     Mint,
-    /// A home coordinates it in our place.
+    /// A delegate is coordinating the write.
     Forwarded(Delegate),
-    /// Asks who holds what.
+    /// Querying the replicas.
     Query(Query),
-    /// Stores a record. `write_back` when it serves a read.
+    /// Storing a record on the replicas. `write_back` is set for a read's blocking repair.
     Store { tally: Tally, record: Record, write_back: bool },
-    /// Answered; late answers to the query still show who lags. Ends when every home has spoken.
+    /// An answered read, waiting for late responses that reveal lagging replicas. It ends when all replicas have
+    /// responded.
     Linger { read: Record, tally: Tally },
-    /// A write that was answered; who does not acknowledge it in time has missed it.
+    /// An answered write, waiting for late acks. A replica that does not ack in time has missed it.
     Trail { sent: Summary, tally: Tally },
 }
 
@@ -110,22 +114,23 @@ pub(super) enum Phase {
 pub(super) struct Query {
     pub(super) tally: Tally,
     pub(super) wanted: Wanted,
-    /// Who alone is asked for values; the others tell what they have seen. Everybody if absent.
+    /// The one replica asked for the full record; the others return summaries. If `None`, all return what `wanted`
+    /// says.
     pub(super) whole: Option<NodeId>,
-    /// Another one who was asked for them, since that one is late.
+    /// A second replica asked for the record, because the first one is late.
     pub(super) instead: Option<NodeId>,
-    /// When they were asked.
+    /// The time at which the query was sent.
     pub(super) since: Instant,
-    /// What all homes that answered have seen, together.
+    /// The join of all reported summaries.
     pub(super) seen: Summary,
-    /// What they hold, together; absent where nothing is, and where only summaries were asked for.
+    /// The join of all returned records. `None` if there are none, or only summaries were requested.
     pub(super) record: Option<Record>,
-    /// What each home that answered has seen.
+    /// The summary that each responding replica reported.
     pub(super) reported: Vec<(NodeId, Summary)>,
 }
 
 impl Pending {
-    /// Who was asked and has not answered.
+    /// Returns the nodes whose response is outstanding.
     pub(super) fn silent(&self) -> impl Iterator<Item = NodeId> + '_ {
         let (tally, delegate) = match &self.phase {
             Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } => (Some(tally), None),
@@ -135,22 +140,22 @@ impl Pending {
         tally.into_iter().flat_map(Tally::silent).map(|target| target.node).chain(delegate)
     }
 
-    /// What answers to the phase at hand name.
+    /// Returns the tag that responses to the current phase carry.
     pub(super) fn round(&self) -> Round {
         Round { request: self.request, phase: self.phase_number, epoch: self.epoch }
     }
 
-    /// Whether its client has its answer already.
+    /// Returns whether the client has been answered.
     pub(super) fn is_answered(&self) -> bool {
         matches!(self.phase, Phase::Linger { .. } | Phase::Trail { .. })
     }
 
-    /// Whether another node waits for it.
+    /// Returns whether another node forwarded this request.
     pub(super) fn is_forwarded(&self) -> bool {
         self.calls.iter().any(|call| matches!(call, Caller::Node { .. }))
     }
 
-    /// Bytes of the write that it is, if it is one.
+    /// Returns the size of the write in bytes, or 0 for other requests.
     pub(super) fn written_bytes(&self) -> usize {
         self.goal.content().map_or(0, |content| self.key.bytes().len() + content.len())
     }
@@ -164,7 +169,8 @@ impl Goal {
         }
     }
 
-    /// The version of a write that was stored, and what its writer has seen now; `sent` is what all homes were sent.
+    /// Returns a stored write's version and the writer's resulting context. `sent` summarizes the record sent to the
+    /// replicas.
     pub(super) fn written(&self, sent: Summary) -> (Version, Summary) {
         match self {
             Self::Write(Write { minted: Some(minted), .. }) => (**minted).clone(),
@@ -172,7 +178,7 @@ impl Goal {
         }
     }
 
-    /// Whether its reader is shown the newest value alone.
+    /// Returns whether this is a read of the newest sibling only.
     pub(super) fn shows_newest(&self) -> bool {
         matches!(self, Self::Get { newest_only: true, .. })
     }

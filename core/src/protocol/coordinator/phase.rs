@@ -1,8 +1,9 @@
-//! Asking: whom a phase asks, under which epoch, and what becomes of it when the homes change meanwhile.
+//! Request phases: choosing a phase's targets, sending to them, and restarting when the partition's epoch changes.
 //!
-//! A phase belongs to one epoch of its partition: whom it asks and how many are enough was decided under it, and only
-//! answers under it count. When the homes change, what asks begins anew under the new epoch, in the same request and
-//! under the version that was chosen. Without that an answer of an old home could stand for a quorum of the new ones.
+//! A phase belongs to one epoch of its partition. Its targets and quorum are determined in that epoch, and only
+//! responses from that epoch count. When the replicas change, the phase restarts in the new epoch, within the same
+//! request and with the version already chosen. Otherwise a response from an old replica could count toward a quorum of
+//! the new ones.
 
 use super::{Coordinator, Goal, Pending, Phase, Query, sloppy};
 use crate::cluster::Stage;
@@ -19,19 +20,19 @@ use crate::types::keyspace::{Need, Regional};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// Who is asked, of those who have not answered.
+/// The recipients of a send, among the targets that have not responded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Whom {
-    /// All, for the first time.
+    /// All of them, for the first time.
     All,
-    /// All, once more.
+    /// All of them, as a resend.
     Silent,
-    /// This one, once more.
+    /// One of them, as a resend.
     One(NodeId),
 }
 
 impl Coordinator {
-    /// The homes of these partitions are others now: what asked under an older epoch asks anew, in the same request.
+    /// Restarts the open phases of requests whose partition's replicas have changed.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
         if partitions.is_empty() {
             return;
@@ -45,29 +46,29 @@ impl Coordinator {
     }
 
     fn begin_anew(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("seen by the caller");
+        let pending = self.pending(request).expect("the caller has checked that the request exists");
         match &pending.phase {
             Phase::Query(query) => {
-                sometimes!(cx, "coordinator: a question begins anew under a new epoch");
+                sometimes!(cx, "coordinator: a query phase restarts in a new epoch");
                 let wanted = query.wanted;
                 self.query(cx, request, wanted);
             }
             Phase::Store { record, write_back, .. } => {
-                sometimes!(cx, "coordinator: a store begins anew under a new epoch");
+                sometimes!(cx, "coordinator: a store phase restarts in a new epoch");
                 let (record, write_back) = (record.clone(), *write_back);
                 let tally = Self::tally(cx, pending);
                 self.begin(cx, request, Phase::Store { tally, record, write_back });
             }
-            // It asks nobody yet, and takes the epoch of its time when it does.
+            // Nothing has been sent yet; the next phase uses the epoch current at that time.
             Phase::AwaitStamp { .. } | Phase::Mint => {}
-            // Whoever coordinates it learns of the change as well.
+            // The delegate learns of the change too.
             Phase::Forwarded(_) => {}
             Phase::Linger { .. } => self.end(cx, request),
             Phase::Trail { .. } => self.let_go(cx, request),
         }
     }
 
-    /// A home that was behind acts under our epoch now: it is asked again at once.
+    /// Resends a partition's requests at once to a replica that has just caught up with the epoch.
     pub(crate) fn on_home_configured(&mut self, cx: &mut Context<'_>, told: &HomeConfigured) {
         let concerned = |pending: &Pending| (pending.group, pending.partition) == (told.group, told.partition);
         let open = self.in_flight.iter().filter(|(_, pending)| concerned(pending));
@@ -77,15 +78,16 @@ impl Coordinator {
         }
     }
 
-    /// The connection to a peer is gone, and any answer that was on it: who cannot do without that answer does not wait for it.
+    /// Handles a lost connection, which also loses any responses in transit. Requests that depend on the peer stop
+    /// waiting for it.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
         let waiting = self.in_flight.iter().filter(|(_, pending)| pending.silent().any(|node| node == peer));
         let waiting: Vec<RequestId> = waiting.map(|(_, pending)| pending.request).collect();
         for request in waiting {
-            let pending = self.pending(request).expect("seen above");
+            let pending = self.pending(request).expect("the request was found above");
             if matches!(pending.phase, Phase::Forwarded(_)) {
-                // Nobody else may be asked: its callers hear now what they would hear at their deadline.
-                sometimes!(cx, "coordinator: a write was forwarded to somebody who is lost");
+                // The write cannot be sent to another node, so report now what the timeout would report.
+                sometimes!(cx, "coordinator: the delegate of a forwarded write is lost");
                 let need = pending.need.at_least();
                 self.fail(cx, request, Unavailable::TimedOut { have: 0, need });
             } else if sloppy::replace_lost(cx, pending) {
@@ -94,29 +96,29 @@ impl Coordinator {
         }
     }
 
-    /// A fresh count for the next phase: whom it asks, and what is enough, under the partition's present epoch.
+    /// Returns a new tally for the next phase, with the targets and quorum of the partition's current epoch.
     pub(super) fn tally(cx: &mut Context<'_>, pending: &mut Pending) -> Tally {
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         pending.epoch = replicas.epoch;
         if matches!(pending.goal, Goal::Get { own_only: true, .. }) {
             return Tally::plain(1, &[cx.shared.me]);
         }
-        // One answer is enough and the copy is our own: nobody else need be asked.
-        // Who has seen something may have to ask beyond those who would be enough.
+        // A read that needs one response and has a local in-sync replica contacts no other node. A read with a causal
+        // context is excluded, because it may need more than the minimum number of replicas.
         let is_read = matches!(pending.goal, Goal::Get { known: None, own_failed: false, .. });
         let own = || replicas.home(cx.shared.me).is_some_and(|home| home.counted);
         let is_one = matches!(pending.need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
         if is_read && is_one && replicas.stage() == Stage::Settled && own() {
-            sometimes!(cx, "coordinator: asks itself alone");
+            sometimes!(cx, "coordinator: a read uses only the local replica");
             return Tally::plain(1, &[cx.shared.me]);
         }
         let (place, me) = ((pending.group, pending.partition), cx.shared.me);
         let mut tally = match cx.shared.cluster.tally(place, pending.need, me, is_read) {
             Some(tally) => tally,
             None => {
-                // Its last homes here have moved away: nobody is left whose answer would be enough.
+                // The region's last replicas have moved away, so the level can no longer be met.
                 let homes: Vec<NodeId> = replicas.homes().map(|home| home.node).collect();
-                sometimes!(cx, "coordinator: a region has lost its copies");
+                sometimes!(cx, "coordinator: the local region has lost its replicas");
                 let nobody = Requirement { set: 0, needed: 1 };
                 Tally::new(homes.into_iter().map(Target::home).collect(), nobody, Vec::new())
             }
@@ -127,11 +129,11 @@ impl Coordinator {
         tally
     }
 
-    /// A read that asked nobody but this node's own copy has no answer from it: it is damaged, or its disk hangs. Others may have
-    /// one. False where that was no such read.
+    /// Widens a local-only read to the other replicas after the local one has failed or hung. Returns false if the
+    /// request is not such a read.
     pub(super) fn ask_beyond_own(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let me = cx.shared.me;
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let (Goal::Get { own_failed: own_failed @ false, own_only: false, .. }, Phase::Query(query)) =
             (&mut pending.goal, &pending.phase)
         else {
@@ -142,12 +144,12 @@ impl Coordinator {
         }
         *own_failed = true;
         let wanted = query.wanted;
-        sometimes!(cx, "coordinator: others are asked, since the own copy does not answer");
+        sometimes!(cx, "coordinator: a failed local read falls back to other replicas");
         self.ask_everybody(cx, request, wanted);
         true
     }
 
-    /// Begins a phase: all homes are asked, the request's phase number moves on.
+    /// Starts a phase: increments the phase number and sends to all targets.
     pub(super) fn begin(&mut self, cx: &mut Context<'_>, request: RequestId, phase: Phase) {
         let pending = self.pending(request).expect("only a request in flight has phases");
         pending.phase = phase;
@@ -155,20 +157,20 @@ impl Coordinator {
         if let Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } = &pending.phase
             && tally.verdict() == Verdict::Unreachable
         {
-            sometimes!(cx, "coordinator: too few copies count any more");
+            sometimes!(cx, "coordinator: a phase cannot start because too few replicas are in sync");
             let (have, need) = tally.progress();
             return self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
         }
         self.ask(cx, request, Whom::All);
     }
 
-    /// Asks those homes that have not answered this phase yet.
+    /// Sends the phase's message to the targets that have not responded yet.
     ///
-    /// All N homes, not only as many as needed: the slowest answers then repair themselves, and one lost message costs
-    /// no retry.
+    /// It goes to all N replicas, not only as many as needed: the slowest ones then stay up to date, and one lost
+    /// message costs no retry.
     pub(super) fn ask(&mut self, cx: &mut Context<'_>, request: RequestId, whom: Whom) {
         let within = self.in_flight[request.slot as usize].deadline.since(cx.instant());
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let round = pending.round();
         let key = pending.key.clone();
         let (tally, whole, message) = match &pending.phase {
@@ -183,7 +185,7 @@ impl Coordinator {
                 let (record, keep_for, route) = (record.clone(), Vec::new(), Route::Direct);
                 (tally, None, ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route })
             }
-            // Nobody, or nobody any more.
+            // The other phases have no open messages to replicas.
             _ => return,
         };
         let is_store = matches!(message, ReplicaRequest::Store { .. });
@@ -207,7 +209,7 @@ impl Coordinator {
         }
     }
 
-    /// Sets the request's one timer: the next time to ask again, but not past its deadline.
+    /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
     pub(super) fn arm(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let pending = self.pending(request).expect("only a request in flight has a timer");
         let again = cx.instant() + cx.shared.config.resend_interval;
@@ -217,11 +219,11 @@ impl Coordinator {
 }
 
 marks! {
-    "coordinator: a question begins anew under a new epoch",
-    "coordinator: a region has lost its copies",
-    "coordinator: a store begins anew under a new epoch",
-    "coordinator: a write was forwarded to somebody who is lost",
-    "coordinator: asks itself alone",
-    "coordinator: others are asked, since the own copy does not answer",
-    "coordinator: too few copies count any more",
+    "coordinator: a query phase restarts in a new epoch",
+    "coordinator: the local region has lost its replicas",
+    "coordinator: a store phase restarts in a new epoch",
+    "coordinator: the delegate of a forwarded write is lost",
+    "coordinator: a read uses only the local replica",
+    "coordinator: a failed local read falls back to other replicas",
+    "coordinator: a phase cannot start because too few replicas are in sync",
 }

@@ -1,8 +1,9 @@
-//! The query phase, and what a read does with what it found.
+//! The query phase, and the completion of reads: hedging, write-back and background read repair.
 //!
-//! A read answers with the join of what the homes hold: at once only if as many homes as it needs have seen all of it,
-//! since then every later read meets one of them. Otherwise the join is first written back until that many hold it. Without the
-//! write-back two reads in a row could find a new value and then an old one.
+//! A read returns the join of the replicas' records. It answers immediately only if a read quorum already has that
+//! whole result, since every later quorum read then intersects those replicas. Otherwise the result is first written
+//! back until a quorum has it. Without the write-back, two successive reads could return a new value and then an old
+//! one.
 
 use super::{Coordinator, Goal, LINGERING_MAX, Phase, Query, Write};
 use crate::cluster::quorum::{Tally, Verdict};
@@ -19,16 +20,16 @@ use crate::types::version::{CausalContext, Content, Hlc, Record, Summary};
 use alloc::vec::Vec;
 
 impl Coordinator {
-    /// Asks all homes what they hold.
+    /// Starts a query phase that asks all replicas for the same kind of response.
     pub(super) fn query(&mut self, cx: &mut Context<'_>, request: RequestId, wanted: Wanted) {
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let tally = Self::tally(cx, pending);
         self.query_of(cx, request, tally, wanted, None);
     }
 
-    /// Reads a key: the nearest home shows what it holds, the others tell what they have seen. Mostly that is the same.
+    /// Starts a read. The nearest replica returns the record and the others return summaries, which usually match it.
     pub(super) fn read(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let tally = Self::tally(cx, pending);
         let (me, cluster, liveness) = (cx.shared.me, &cx.shared.cluster, &cx.shared.liveness);
         let own = if cluster.has_regions() { cluster.region(me) } else { None };
@@ -39,16 +40,16 @@ impl Coordinator {
         let nearest = tally.targets().iter().map(|target| target.node).min_by_key(|&node| distance(node));
         let whole = nearest.filter(|_| tally.targets().len() > 1);
         self.query_of(cx, request, tally, Wanted::Record, whole);
-        // Where too few copies count it has ended already.
+        // The request has already failed if too few replicas are in sync.
         if whole.is_some() && self.pending(request).is_some() {
             let at = cx.instant() + self.pace.usual(cx.shared.config.resend_interval);
             cx.shared.timers.set(CoordinatorTimer::Request(request), at);
         }
     }
 
-    /// Who was to show the value has not done so in the time that it usually takes: one other is asked for it, so that slow reads
-    /// cost one message and one value more. Everybody is if that does not help before the time to ask again. True if somebody is
-    /// asked now, or it is too early for that.
+    /// Hedges a read whose value is later than the usual latency, by asking one other replica for it. A slow read thus
+    /// costs one more message and one more value. If that does not help before the resend interval ends, all replicas
+    /// are asked. Returns true if it sent a request, or if it is too early for a resend.
     pub(super) fn hedge(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let resend = cx.shared.config.resend_interval;
         let pending = self.pending(request).expect("only a request in flight has a timer");
@@ -61,7 +62,7 @@ impl Coordinator {
                 cx.shared.timers.set(CoordinatorTimer::Request(request), again);
                 return true;
             }
-            sometimes!(cx, "coordinator: a value is late, and everybody is asked for it");
+            sometimes!(cx, "coordinator: a late value is requested from all replicas");
             let wanted = query.wanted;
             self.pace.took(resend, resend);
             self.ask_everybody(cx, request, wanted);
@@ -75,19 +76,21 @@ impl Coordinator {
     }
 
     fn ask_instead(&mut self, cx: &mut Context<'_>, request: RequestId, other: NodeId) {
-        sometimes!(cx, "coordinator: a value is late, and another home is asked for it");
-        let pending = self.pending(request).expect("only a request in flight asks");
+        sometimes!(cx, "coordinator: a late value is requested from a second replica");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let (round, within, key) = (pending.round(), pending.deadline.since(cx.instant()), pending.key.clone());
-        let Phase::Query(query) = &mut pending.phase else { unreachable!("the caller saw a query") };
+        let Phase::Query(query) = &mut pending.phase else {
+            unreachable!("the caller has checked that the request is in its query phase")
+        };
         query.instead = Some(other);
         let question = ReplicaRequest::Query { round, within, key, wanted: query.wanted, of_hints: false };
         cx.send(other, Body::Replica(question));
     }
 
-    /// Nobody's word was enough: all are asked once more, each for all that it holds.
+    /// Restarts the query phase, asking every replica for the full response.
     pub(super) fn ask_everybody(&mut self, cx: &mut Context<'_>, request: RequestId, wanted: Wanted) {
         self.query(cx, request, wanted);
-        // Where too few copies count any more it has ended already.
+        // The request has already failed if too few replicas are still in sync.
         if self.pending(request).is_some() {
             self.arm(cx, request);
         }
@@ -114,21 +117,25 @@ impl Coordinator {
                 let summary = found.summary();
                 let is_to_show = query.wanted == Wanted::Record && query.whole.is_none_or(|whole| whole == from);
                 if is_to_show && matches!(found, Found::Summary(_)) && !summary.is_absent() {
-                    // It has something and does not show it: that answers nothing.
+                    // The replica has a record but sent only its summary, which does not answer this query.
                     return;
                 }
                 let again = query.reported.iter().any(|(home, _)| *home == from);
-                sometimes!(cx, again, "coordinator: a home answers twice");
-                sometimes!(cx, !again && !summary.covers(&query.seen), "coordinator: a home lags behind another");
+                sometimes!(cx, again, "coordinator: a replica responds twice");
+                sometimes!(cx, !again && !summary.covers(&query.seen), "coordinator: a replica lags behind another");
                 let newer = !query.reported.is_empty() && !query.seen.covers(&summary);
-                sometimes!(cx, newer, "coordinator: a later answer is newer");
+                sometimes!(cx, newer, "coordinator: a later response has a newer version");
                 if query.add(from, summary, found) == Verdict::Reached {
                     self.query_done(cx, request);
                 }
             }
             Phase::Linger { read, tally } => {
                 let (late, answered) = (found.summary(), read.summary());
-                sometimes!(cx, !answered.covers(&late), "coordinator: a newer version after the answer");
+                sometimes!(
+                    cx,
+                    !answered.covers(&late),
+                    "coordinator: a newer version is reported after the read was answered"
+                );
                 let lagging = (!late.covers(&answered) && tally.is_home(from)).then(|| read.clone());
                 tally.ack(from);
                 let all_answered = tally.silent().next().is_none();
@@ -140,28 +147,30 @@ impl Coordinator {
                 }
             }
             _ => {
-                sometimes!(cx, "coordinator: an answer to a question that is settled");
+                sometimes!(cx, "coordinator: a query response arrives after its phase");
             }
         }
     }
 
-    /// Enough homes have spoken. Whether they have said enough is another question.
+    /// Handles a query that has reached its quorum. It may still need to wait for a value or for more responses.
     fn query_done(&mut self, cx: &mut Context<'_>, request: RequestId) {
         let (pace, most) = (self.pace, cx.shared.config.resend_interval);
-        let pending = self.pending(request).expect("only a request in flight is done asking");
-        let Phase::Query(query) = &pending.phase else { unreachable!("the caller saw a query") };
+        let pending = self.pending(request).expect("only a request in flight can finish a query");
+        let Phase::Query(query) = &pending.phase else {
+            unreachable!("the caller has checked that the request is in its query phase")
+        };
         match &mut pending.goal {
             Goal::Write(Write { versions: Versions::Home, presented: Some(version), .. }) => {
                 let is_heard_of = query.seen.covers(&Summary::of_event(*version));
                 if !is_heard_of && query.tally.silent().next().is_some() {
-                    // The home that minted it may be the one that has not spoken yet.
+                    // The replica that assigned the dot may not have responded yet.
                     return;
                 }
             }
             Goal::Get { known: Some(known), is_behind, .. } if !query.seen.covers(known) => {
-                // Others may have seen it; and when all have spoken, they are asked once more in a while.
+                // Other replicas may cover the context. If none does, the query is resent later.
                 *is_behind = true;
-                return sometimes!(cx, "coordinator: a reader has seen more than those who answered");
+                return sometimes!(cx, "coordinator: a quorum does not cover a read's causal context");
             }
             Goal::Get { .. } | Goal::Expire { .. } | Goal::Write(_) => {}
         }
@@ -175,8 +184,8 @@ impl Coordinator {
                 if query.tally.silent().any(|target| target.node == whole) && took < patience {
                     return sometimes!(cx, "coordinator: a read waits for the value");
                 }
-                // Somebody has seen more than what was shown, or it was not shown at all.
-                sometimes!(cx, "coordinator: homes have not seen the same, and all are asked for values");
+                // A summary is newer than the returned record, or no record was returned.
+                sometimes!(cx, "coordinator: summaries differ and all replicas are asked for values");
                 return self.ask_everybody(cx, request, Wanted::Record);
             }
             self.pace.took(took, most);
@@ -184,17 +193,19 @@ impl Coordinator {
         self.query_answered(cx, request);
     }
 
-    /// It is known what there is: goes on with what the request is for.
+    /// Continues the request with the complete result of its query phase.
     fn query_answered(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight is done asking");
-        let Phase::Query(query) = &pending.phase else { unreachable!("the caller saw a query") };
+        let pending = self.pending(request).expect("only a request in flight can finish a query");
+        let Phase::Query(query) = &pending.phase else {
+            unreachable!("the caller has checked that the request is in its query phase")
+        };
         Self::notice_done(cx, pending, &query.tally, PhaseKind::Query, query.seen.clone());
         let newest = query.seen.newest();
         if let Goal::Write(Write { lasts: Lifetime::AsBefore, .. }) = &pending.goal {
             self.lasts_as_before(cx, request);
         }
-        let pending = self.pending(request).expect("seen above");
-        let Phase::Query(query) = &pending.phase else { unreachable!("seen above") };
+        let pending = self.pending(request).expect("checked above");
+        let Phase::Query(query) = &pending.phase else { unreachable!("checked above") };
         match &mut pending.goal {
             Goal::Expire { after } => {
                 let after = *after;
@@ -202,17 +213,17 @@ impl Coordinator {
             }
             Goal::Write(write) => {
                 let known = write.seen.newest();
-                sometimes!(cx, newest < known, "coordinator: a writer has seen more than a majority");
+                sometimes!(cx, newest < known, "coordinator: a writer's context is newer than the quorum's result");
                 match write.versions {
                     Versions::Clock => return self.supersede(cx, request, newest),
                     Versions::Quorum | Versions::Head => {}
                     Versions::Home if write.presented.is_some() => {
-                        let version = write.presented.expect("seen just now");
+                        let version = write.presented.expect("checked by the match guard");
                         return self.found_again(cx, request, version);
                     }
                     Versions::Home => {
                         if write.content == Content::Tombstone {
-                            // What there is to delete.
+                            // A delete without a context removes everything that the query found.
                             write.seen = query.seen.clone();
                         }
                         write.has_asked = true;
@@ -235,15 +246,16 @@ impl Coordinator {
         }
     }
 
-    /// Stores what was found on the homes that lack some of it, until enough hold it. Those that have seen it all count.
+    /// Writes the query's result back to the replicas that lack part of it, until a quorum has it. Replicas that
+    /// already have it count as acks.
     fn write_back(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight writes back");
+        let pending = self.pending(request).expect("only a request in flight can write back");
         let Phase::Query(query) = &pending.phase else { unreachable!("a write-back follows a query") };
         let (record, hints) = (query.record.clone(), query.tally.hints());
-        let record = record.expect("a mismatch means that some home holds something");
-        sometimes!(cx, record.is_deleted(), "coordinator: a read writes a deletion back");
-        sometimes!(cx, !record.is_deleted(), "coordinator: a read writes back");
-        // Under the epoch of the query: had it changed, the query would have begun anew.
+        let record = record.expect("replicas can only disagree if one of them has a record");
+        sometimes!(cx, record.is_deleted(), "coordinator: a read writes back a tombstone");
+        sometimes!(cx, !record.is_deleted(), "coordinator: a read writes back a value");
+        // This is still the query's epoch: a change would have restarted the query.
         let holders: Vec<NodeId> = query.holders().collect();
         pending.hints = hints;
         let mut tally = Self::tally(cx, pending);
@@ -254,10 +266,12 @@ impl Coordinator {
     }
 
     fn answer_read(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight is answered");
-        let Phase::Query(query) = &pending.phase else { unreachable!("this read needed no write-back") };
+        let pending = self.pending(request).expect("only a request in flight can be answered");
+        let Phase::Query(query) = &pending.phase else {
+            unreachable!("a read without write-back is answered from its query phase")
+        };
         let record = query.record.clone();
-        // A home that answers late, and lacks what those who stand in for it hold, has not taken back its place.
+        // A replica that responded late and lacks what its fallback holds still counts as substituted.
         let hints = query.tally.hints().max(query.tally.hints_among(query.holders()));
         let response = read_response(cx, record.as_ref(), pending.goal.shows_newest(), (&query.tally, hints));
         let is_home = |node: NodeId| query.tally.is_home(node);
@@ -266,7 +280,7 @@ impl Coordinator {
         let laggards: Vec<_> = query.reported.iter().filter_map(lags).collect();
         let tally = query.tally.clone();
         let found_deleted = response.outcome == Outcome::Missing && record.is_some();
-        sometimes!(cx, found_deleted, "coordinator: a read finds a deletion");
+        sometimes!(cx, found_deleted, "coordinator: a read finds a tombstone");
         self.answer(cx, request, response);
         match record {
             Some(record) => self.linger(cx, request, record, tally, &laggards),
@@ -274,31 +288,31 @@ impl Coordinator {
         }
     }
 
-    /// Repairs whoever is known to lag, and stays a little to see who else does.
+    /// Repairs the replicas known to lag, and keeps the request briefly to catch others that respond late.
     fn linger(&mut self, cx: &mut Context<'_>, request: RequestId, read: Record, tally: Tally, laggards: &[NodeId]) {
         for &home in laggards {
             self.repair_in_background(cx, request, home, read.clone());
         }
         let all_answered = tally.silent().next().is_none();
-        sometimes!(cx, all_answered, "coordinator: every home had answered in time");
+        sometimes!(cx, all_answered, "coordinator: all replicas responded before the read was answered");
         if all_answered || self.lingering >= LINGERING_MAX {
             return self.end(cx, request);
         }
         self.lingering += 1;
-        let pending = self.pending(request).expect("only a request in flight lingers");
+        let pending = self.pending(request).expect("only a request in flight can linger");
         pending.phase = Phase::Linger { read, tally };
         let until = cx.instant() + cx.shared.config.resend_interval;
         cx.shared.timers.set(CoordinatorTimer::Request(request), until);
     }
 
-    /// One message, no answer awaited: the next read tries again if it is lost.
+    /// Sends one repair and awaits no ack. If it is lost, the next read tries again.
     fn repair_in_background(&mut self, cx: &mut Context<'_>, request: RequestId, home: NodeId, record: Record) {
         if !self.budget.spend(cx.instant(), record.value_bytes()) {
             return;
         }
         cx.notice(CoordinatorNotice::RepairedInBackground);
-        let pending = self.pending(request).expect("only a request in flight repairs");
-        // Phases count from 1: the answer counts for nothing.
+        let pending = self.pending(request).expect("only a request in flight can repair");
+        // Phases are numbered from 1, so the reply to phase 0 is ignored.
         let round = Round { request, phase: 0, epoch: pending.epoch };
         let (key, stamp, within) = (pending.key.clone(), StampRule::Existing, Duration::ZERO);
         let keep_for = Vec::new();
@@ -309,18 +323,18 @@ impl Coordinator {
     }
 }
 
-/// What a read tells its client of what it found.
+/// Builds the client's response from the result of a read.
 pub(super) fn read_response(
     cx: &mut Context<'_>,
     record: Option<&Record>,
     newest_only: bool,
     (tally, hints): (&Tally, u8),
 ) -> ClientResponse {
-    // Mostly nothing ends, and nobody need know the time.
+    // Most records have no TTL, and then the time is not needed.
     let at = if record.and_then(Record::ends).is_some() { cx.time() } else { Hlc::ZERO };
     let values = record.and_then(|record| record.values(at));
     let has_ended = values.is_none() && record.is_some_and(|record| !record.is_deleted());
-    sometimes!(cx, has_ended, "coordinator: a read finds what has ended");
+    sometimes!(cx, has_ended, "coordinator: a read finds an expired value");
     let seen = record.map_or(Summary::ABSENT, Record::summary);
     let version = seen.newest();
     let shown = record.filter(|_| newest_only).and_then(|record| record.seen_with_newest(at));
@@ -340,7 +354,7 @@ impl Query {
         }
         self.seen.join(&summary);
         match before {
-            // It may have seen more since it was asked first, and shows that.
+            // The replica may have received newer writes since its first response.
             Some(at) => self.reported[at].1 = summary,
             None => self.reported.push((from, summary)),
         }
@@ -350,27 +364,27 @@ impl Query {
         self.tally.ack(from)
     }
 
-    /// The homes that have seen everything that any home has.
+    /// Returns the responders whose summary covers the query's whole result.
     pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.reported.iter().filter(|(_, summary)| summary.covers(&self.seen)).map(|&(home, _)| home)
     }
 }
 
 marks! {
-    "coordinator: a home answers twice",
-    "coordinator: a home lags behind another",
-    "coordinator: a later answer is newer",
-    "coordinator: a newer version after the answer",
+    "coordinator: a replica responds twice",
+    "coordinator: a replica lags behind another",
+    "coordinator: a later response has a newer version",
+    "coordinator: a newer version is reported after the read was answered",
     "coordinator: a read waits for the value",
-    "coordinator: a value is late, and another home is asked for it",
-    "coordinator: a value is late, and everybody is asked for it",
-    "coordinator: homes have not seen the same, and all are asked for values",
-    "coordinator: a read finds a deletion",
-    "coordinator: a read finds what has ended",
-    "coordinator: a read writes a deletion back",
-    "coordinator: a read writes back",
-    "coordinator: a reader has seen more than those who answered",
-    "coordinator: a writer has seen more than a majority",
-    "coordinator: an answer to a question that is settled",
-    "coordinator: every home had answered in time",
+    "coordinator: a late value is requested from a second replica",
+    "coordinator: a late value is requested from all replicas",
+    "coordinator: summaries differ and all replicas are asked for values",
+    "coordinator: a read finds a tombstone",
+    "coordinator: a read finds an expired value",
+    "coordinator: a read writes back a tombstone",
+    "coordinator: a read writes back a value",
+    "coordinator: a quorum does not cover a read's causal context",
+    "coordinator: a writer's context is newer than the quorum's result",
+    "coordinator: a query response arrives after its phase",
+    "coordinator: all replicas responded before the read was answered",
 }

@@ -1,18 +1,17 @@
-//! How much reads may repair beside their work.
+//! Rate limit for background read repair: a token bucket.
 //!
-//! Pocket money: so much comes in each second, what is not spent is saved up to a limit, and who has none left buys nothing.
-//! A home that has been away lags in everything that is read; were each read to bring it up to date, reads would drown in
-//! repairs. What is left out here is brought by hints and by comparing copies ([`crate::hints`], [`crate::repair`]).
+//! A replica that has been down lags on every key that is read, and repairing each one would swamp the reads. Repairs
+//! skipped here are left to hinted handoff and anti-entropy.
 //!
-//! State: what is there to spend, and when that was reckoned.
+//! State: the bytes spent, and the time at which the bucket was last refilled.
 
 use crate::types::time::Instant;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of records that come in a second, and the most that are saved up; the last record may exceed that.
+/// The refill rate in bytes of records per second, and also the bucket's capacity. The last record may exceed it.
 const BYTES_PER_SECOND: u64 = 8 << 20;
 
-/// See the module's page. Begins with a full purse.
+/// The token bucket. It starts full.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Budget {
     spent: u64,
@@ -20,7 +19,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Spends so many bytes, if there is anything left.
+    /// Spends `bytes` and returns true, unless the bucket is empty.
     pub(super) fn spend(&mut self, now: Instant, bytes: usize) -> bool {
         let earned = now.since(self.at).as_micros().saturating_mul(BYTES_PER_SECOND / 1_000_000);
         (self.spent, self.at) = (self.spent.saturating_sub(earned), now);
@@ -48,6 +47,6 @@ mod tests {
         }
         assert!(!budget.spend(now, 1));
         now = now + Duration::from_secs(100);
-        assert_eq!(spend(&mut budget, now), 8, "more is not saved up");
+        assert_eq!(spend(&mut budget, now), 8, "the bucket's capacity is one second's worth");
     }
 }

@@ -1,11 +1,12 @@
-//! Who stands in for homes that cannot be reached, in keyspaces that allow it.
+//! Sloppy quorums: fallback replicas for unreachable ones, in keyspaces that allow them.
 //!
-//! A neighbour signs for the parcel. While fewer homes can be reached than a request needs, other members are asked in their
-//! place, the same ones by everybody who sees the same ([`crate::cluster::ClusterState::fallbacks`]): of a write they keep the
-//! record until its homes have it ([`crate::hints`]), and a read finds it there. A home that was believed to be there and does
-//! not answer in time, or refuses, is stood in for as well.
+//! While fewer replicas are reachable than a request needs, other members are contacted in their place. Coordinators
+//! with the same view choose the same fallbacks (`ClusterState::fallbacks`). A fallback holds a written record as a
+//! hint until the replicas have it, and reads find it there. A replica that was believed reachable but times out or
+//! refuses is replaced too.
 //!
-//! The answer says for how many homes others stand behind it. It is no quorum: who asks homes alone may not see it yet.
+//! The response reports how many replicas were substituted. Such a result is not a strict quorum: a read of the true
+//! replicas alone may not see it yet.
 //!
 //! State: in the request's tally.
 //!
@@ -19,8 +20,8 @@ use crate::types::id::{GroupId, NodeId, PartitionId, RequestId};
 use crate::types::keyspace::Need;
 use alloc::vec::Vec;
 
-/// Asks others in the place of homes that are away: whoever is in the same region, or else in ours. True if there is somebody
-/// to ask.
+/// Adds a fallback for each of the given replicas, preferring the replica's region and then the local one. Returns true
+/// if any was added.
 fn stand_in(cx: &Context<'_>, place: (GroupId, PartitionId), tally: &mut Tally, away: &[NodeId]) -> bool {
     let (cluster, me) = (&cx.shared.cluster, cx.shared.me);
     let mut free = cluster.fallbacks(place.0, place.1);
@@ -33,7 +34,7 @@ fn stand_in(cx: &Context<'_>, place: (GroupId, PartitionId), tally: &mut Tally, 
         }
         let taken = free.iter().position(|&node| tally.stand_in(node, home));
         if let Some(taken) = taken {
-            // Whoever was passed over is asked already.
+            // The candidates that were skipped are already targets.
             free.drain(..=taken);
             any = true;
         }
@@ -41,12 +42,12 @@ fn stand_in(cx: &Context<'_>, place: (GroupId, PartitionId), tally: &mut Tally, 
     any
 }
 
-/// Homes that cannot be reached, of those that count.
+/// Returns the unreachable replicas that count toward the quorum.
 fn away(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
     tally.missing().filter(|&home| tally.counts(home) && !cx.shared.liveness.reachable(home)).collect()
 }
 
-/// Whether enough homes and those who may stand in for them can be reached.
+/// Returns whether the reachable replicas and fallbacks together can form a quorum.
 pub(super) fn is_worth_asking(cx: &Context<'_>, place: (GroupId, PartitionId), need: Need, is_read: bool) -> bool {
     let Some(mut tally) = cx.shared.cluster.tally(place, need, cx.shared.me, is_read) else { return false };
     let away = away(cx, &tally);
@@ -55,13 +56,12 @@ pub(super) fn is_worth_asking(cx: &Context<'_>, place: (GroupId, PartitionId), n
     tally.is_met_by(tally.targets().iter().filter(|target| there(target)).map(|target| target.node))
 }
 
-/// Whether this node takes the place of a request's homes altogether: none of them can be reached, and it is one of those who
-/// may.
+/// Returns whether no replica of the request is reachable and this node is one of the fallbacks.
 pub(super) fn stands_in(cx: &Context<'_>, pending: &Pending) -> bool {
     pending.is_sloppy && substitutes(cx, pending).any(|node| node == cx.shared.me)
 }
 
-/// Who takes the place of a request's homes where none of them can be reached; else nobody.
+/// Returns the request's fallbacks if it is sloppy and none of its replicas is reachable; otherwise nothing.
 pub(super) fn substitutes(cx: &Context<'_>, pending: &Pending) -> impl Iterator<Item = NodeId> + use<> {
     let (cluster, liveness) = (&cx.shared.cluster, &cx.shared.liveness);
     let own = cluster.region(cx.shared.me);
@@ -72,17 +72,17 @@ pub(super) fn substitutes(cx: &Context<'_>, pending: &Pending) -> impl Iterator<
     nodes.into_iter()
 }
 
-/// A phase begins: where too few homes are there, others stand in for the rest at once.
+/// Adds fallbacks at the start of a phase if too few replicas are reachable.
 pub(super) fn prepare(cx: &mut Context<'_>, pending: &Pending, tally: &mut Tally) {
     if tally.is_met_by(tally.missing().filter(|&home| cx.shared.liveness.reachable(home))) {
         return;
     }
     let away = away(cx, tally);
     let any = stand_in(cx, (pending.group, pending.partition), tally, &away);
-    sometimes!(cx, any, "sloppy: others stand in for homes that are away");
+    sometimes!(cx, any, "sloppy: fallbacks replace unreachable replicas");
 }
 
-/// A home was lost while it was asked: where too few are left, others stand in at once. True if there is somebody to ask.
+/// Adds fallbacks after a connection was lost during a phase, if too few targets remain. Returns true if any was added.
 pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut Pending) -> bool {
     let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
     let is_there = |node: &NodeId| cx.shared.liveness.reachable(*node);
@@ -91,26 +91,26 @@ pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut Pending) -> bool 
     }
     let away: Vec<NodeId> = tally.unfilled().filter(|home| tally.counts(*home) && !is_there(home)).collect();
     let any = stand_in(cx, (pending.group, pending.partition), tally, &away);
-    sometimes!(cx, any, "sloppy: others stand in for a home that was lost");
+    sometimes!(cx, any, "sloppy: a fallback replaces a replica whose connection was lost");
     any
 }
 
 impl Coordinator {
-    /// Homes have not answered in time, or refuse: others are asked in their place, if there are any left.
+    /// Adds fallbacks for replicas that have timed out or refused. Returns true if any was added.
     pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
-        let pending = self.pending(request).expect("only a request in flight asks");
+        let pending = self.pending(request).expect("only a request in flight can send");
         let place = (pending.group, pending.partition);
         let is_sloppy = pending.is_sloppy;
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
         let away: Vec<NodeId> = tally.unfilled().filter(|&home| tally.counts(home)).collect();
         let any = is_sloppy && stand_in(cx, place, tally, &away);
-        sometimes!(cx, any, "sloppy: others stand in for homes that do not answer");
+        sometimes!(cx, any, "sloppy: fallbacks replace replicas that time out or refuse");
         any
     }
 }
 
 marks! {
-    "sloppy: others stand in for a home that was lost",
-    "sloppy: others stand in for homes that are away",
-    "sloppy: others stand in for homes that do not answer",
+    "sloppy: a fallback replaces a replica whose connection was lost",
+    "sloppy: fallbacks replace unreachable replicas",
+    "sloppy: fallbacks replace replicas that time out or refuse",
 }

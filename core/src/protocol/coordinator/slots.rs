@@ -1,7 +1,8 @@
-//! A table of requests in flight: each keeps its slot until it ends, and the slot that was freed last is taken next.
+//! A slab of requests in flight. Each keeps its slot until it finishes, and the most recently freed slot is reused
+//! first.
 //!
-//! A slab, but one whose order of free slots is part of its written state. Slots travel in messages, so a node that was
-//! written down and read back must hand out the same ones as if nothing had been; `slab` forgets that order.
+//! Unlike the `slab` crate, it serializes the order of its free list. Slot numbers appear in messages, so a node
+//! restored from a snapshot must allocate the same ones as the original.
 
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Slots<T> {
     entries: Vec<Option<T>>,
-    /// Empty slots; the last one is taken next.
+    /// The free slots; the last one is used next.
     free: Vec<u32>,
 }
 
@@ -21,7 +22,7 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// The slot that the next [`Self::insert`] takes.
+    /// Returns the slot that the next [`Self::insert`] will use.
     pub(super) fn vacant(&self) -> usize {
         self.free.last().map_or(self.entries.len(), |&slot| slot as usize)
     }
@@ -34,7 +35,7 @@ impl<T> Slots<T> {
     }
 
     pub(super) fn remove(&mut self, slot: usize) -> T {
-        let entry = self.entries[slot].take().expect("only what is there is removed");
+        let entry = self.entries[slot].take().expect("the slot to remove is occupied");
         self.free.push(slot as u32);
         entry
     }
@@ -47,12 +48,12 @@ impl<T> Slots<T> {
         self.entries.len() - self.free.len()
     }
 
-    /// In order of their slots.
+    /// Iterates over the entries in slot order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         self.entries.iter().enumerate().filter_map(|(slot, entry)| Some((slot, entry.as_ref()?)))
     }
 
-    /// In order of their slots.
+    /// Iterates over the entries in slot order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut T)> {
         self.entries.iter_mut().enumerate().filter_map(|(slot, entry)| Some((slot, entry.as_mut()?)))
     }
@@ -61,13 +62,13 @@ impl<T> Slots<T> {
 impl<T> Index<usize> for Slots<T> {
     type Output = T;
     fn index(&self, slot: usize) -> &T {
-        self.entries[slot].as_ref().expect("only what is there is looked at")
+        self.entries[slot].as_ref().expect("the indexed slot is occupied")
     }
 }
 
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, slot: usize) -> &mut T {
-        self.entries[slot].as_mut().expect("only what is there is looked at")
+        self.entries[slot].as_mut().expect("the indexed slot is occupied")
     }
 }
 

@@ -1,8 +1,8 @@
-//! Choosing a version, and the store phase.
+//! Version assignment and the store phase.
 //!
-//! A version is chosen once. For `lww` it comes from our clock; for a register it is the successor of the highest tag
-//! that a majority reported, or of our clock if that is higher. From the moment a store message leaves, the write may
-//! happen: it ends as `Stored` or `Unknown`, never as failed.
+//! A write's version is chosen once. For `lww` it comes from the local clock. For a register it is the successor of the
+//! highest version that a majority reported, or of the local clock if that is higher. As soon as a store message has
+//! been sent the write may take effect, so its outcome is `Stored` or `Unknown`, never a failure.
 
 use super::{Coordinator, Goal, Phase, Write, admission, read};
 use crate::cluster::quorum::Verdict;
@@ -17,22 +17,23 @@ use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summary, Version};
 
 impl Coordinator {
-    /// Chooses a version above `floor`, or waits: for a lease that covers one, or for the wall of a restarted node.
+    /// Chooses a version above `floor`, or waits for a timestamp lease that covers one or for the end of the restart
+    /// hold.
     pub(super) fn choose(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
-        let pending = self.pending(request).expect("only a request in flight chooses");
+        let pending = self.pending(request).expect("only a request in flight can choose a version");
         let Goal::Write(Write { versions, .. }) = pending.goal else { unreachable!("only writes choose versions") };
         let actor = match versions {
             Versions::Clock | Versions::Quorum | Versions::Head => cx.actor(),
             Versions::Home => {
                 let need = pending.need.at_least();
                 let Some(minter) = self.minter(cx, request) else {
-                    sometimes!(cx, "coordinator: a home has to mint this write");
+                    sometimes!(cx, "coordinator: a write is forwarded so that a replica assigns its dot");
                     return self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
                 };
                 minter
             }
         };
-        // A register's tag needs no wall: a majority has just told the highest one.
+        // A register's version does not depend on the wall clock: a majority has just reported the highest one.
         if versions != Versions::Quorum && !self.may_stamp(cx, request, floor) {
             return;
         }
@@ -41,15 +42,16 @@ impl Coordinator {
         let chosen = cx.shared.stamps.version(actor, wall, floor.hlc);
         match chosen {
             Some(version) => {
-                assert!(version > floor, "a new version is above everything its writer has seen");
+                assert!(version > floor, "a new version must be above everything that its writer has seen");
                 let right_above = version.hlc == floor.hlc.successor() && !floor.is_absent();
-                sometimes!(cx, right_above, "coordinator: a version right above one from a faster clock");
-                let pending = self.pending(request).expect("only a request in flight chooses");
+                sometimes!(cx, right_above, "coordinator: a version directly follows one from a faster clock");
+                let pending = self.pending(request).expect("only a request in flight can choose a version");
                 cx.account(|| CoordinatorNotice::Chosen { request, key: pending.key.clone(), version });
                 if let Goal::Write(write @ Write { bound: Some(_), .. }) = &mut pending.goal {
                     write.bound = Some(Hlc::of_wall(wall).later_by(cx.shared.config.clock_drift_max));
                     if write.has_asked && right_above {
-                        // Who takes the place of a version that runs ahead runs ahead as well.
+                        // The successor of a future version is in the future too, so replicas must not check it against
+                        // their clocks.
                         write.stamp = StampRule::Existing;
                     }
                 }
@@ -59,32 +61,33 @@ impl Coordinator {
                 }
             }
             None => {
-                sometimes!(cx, "coordinator: a write waits for a lease");
+                sometimes!(cx, "coordinator: a write waits for a timestamp lease");
                 self.await_stamp(request, floor);
             }
         }
     }
 
-    /// Whether this node's wall may stamp a new write now. If not, the write waits, or ends before anything was stored.
+    /// Returns whether the local wall clock may timestamp a new write now. If not, the write has been queued, forwarded
+    /// or failed, with nothing stored.
     fn may_stamp(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) -> bool {
-        let deadline = self.pending(request).expect("only a request in flight is stamped").deadline;
+        let deadline = self.pending(request).expect("only a request in flight can get a timestamp").deadline;
         let at = match (cx.trust(), cx.shared.stamps.held_until(cx.instant())) {
             (Trust::Doubted(ahead_micros), _) => {
-                sometimes!(cx, "coordinator: a write is refused, since this node's wall is in doubt");
+                sometimes!(cx, "coordinator: a write is rejected because the local wall clock is untrusted");
                 self.fail(cx, request, Unavailable::ClockDoubted { ahead_micros });
                 return false;
             }
             (Trust::Unheard { until }, _) => {
-                sometimes!(cx, "coordinator: a write waits until a majority has told its walls");
+                sometimes!(cx, "coordinator: a write waits for clock readings from a majority");
                 until
             }
             (Trust::Trusted, Some(at)) if at >= deadline => {
-                sometimes!(cx, "coordinator: a write cannot wait for the wall");
+                sometimes!(cx, "coordinator: the restart hold outlasts a write's deadline");
                 self.forward(cx, request, Unavailable::Starting);
                 return false;
             }
             (Trust::Trusted, Some(at)) => {
-                sometimes!(cx, "coordinator: a write waits for the wall after a restart");
+                sometimes!(cx, "coordinator: a write waits for the restart hold to end");
                 at
             }
             (Trust::Trusted, None) => return true,
@@ -94,20 +97,20 @@ impl Coordinator {
         false
     }
 
-    /// A quorum has told what it holds of a key of which some version runs ahead of our clock, or is said to: the new
-    /// write takes the place of the highest.
+    /// Continues a write after querying a key that has, or is claimed to have, a future version. The write supersedes
+    /// the highest known version.
     pub(super) fn supersede(&mut self, cx: &mut Context<'_>, request: RequestId, reported: Version) {
-        let key = self.pending(request).expect("only a request in flight writes").key.clone();
+        let key = self.pending(request).expect("only a request in flight can write").key.clone();
         let highest = self.far.get(&key).map_or(reported, |far| far.max(reported));
         let bound = Hlc::of_wall(cx.now.wall).later_by(cx.shared.config.clock_drift_max);
         if highest.hlc <= bound {
             self.far.forget(&key);
         }
-        let pending = self.pending(request).expect("seen above");
-        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes supersede") };
+        let pending = self.pending(request).expect("checked above");
+        let Goal::Write(write) = &mut pending.goal else { unreachable!("only writes supersede a version") };
         let claimed = write.presented.unwrap_or(write.seen.newest());
         if claimed.hlc > bound && claimed > highest {
-            sometimes!(cx, "coordinator: a version from the future that no quorum knows");
+            sometimes!(cx, "coordinator: a client presents a future version that the quorum does not have");
             let by_micros = claimed.hlc.ahead_of(cx.now.wall).as_micros();
             cx.notice(Notice::ClockRefused { peer: cx.shared.me, by_micros });
             let presented = write.presented;
@@ -124,30 +127,33 @@ impl Coordinator {
         self.choose(cx, request, floor);
     }
 
-    /// A home holds a version that runs ahead of our clock: remembers it, if clocks order the key's versions.
+    /// Records a future version that a replica holds, if the key's versions are ordered by clocks.
     pub(super) fn note_far(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let key = self.pending(request).expect("only a request in flight learns").key.clone();
+        let key = self.pending(request).expect("only a request in flight can receive a response").key.clone();
         let place = cx.shared.cluster.place(&key);
         if place.is_some_and(|place| place.keyspace.rules().versions == Versions::Clock) {
-            sometimes!(cx, "coordinator: a home holds a version that runs ahead");
+            sometimes!(cx, "coordinator: a replica holds a future version");
             self.far.note(&key, version);
         }
     }
 
     fn await_stamp(&mut self, request: RequestId, floor: Version) {
-        let pending = self.pending(request).expect("only a request in flight waits");
+        let pending = self.pending(request).expect("only a request in flight can wait");
         pending.phase = Phase::AwaitStamp { floor };
         self.awaiting_stamp.push(request);
     }
 
-    /// A lease has ended, one way or the other, or more is known of the wall: whoever waited tries again.
+    /// Retries the writes that wait for a timestamp, after a lease write has completed or the clock's state has
+    /// changed. If the lease write failed, they are forwarded.
     pub(crate) fn on_stamps(&mut self, cx: &mut Context<'_>, durable: bool) {
         let waiting = core::mem::take(&mut self.awaiting_stamp);
         for request in waiting {
-            let pending = self.pending(request).expect("a request that ends stops waiting");
-            let Phase::AwaitStamp { floor } = pending.phase else { unreachable!("it waits for a lease") };
+            let pending = self.pending(request).expect("a finished request is removed from the wait list");
+            let Phase::AwaitStamp { floor } = pending.phase else {
+                unreachable!("a request in the wait list is waiting for a timestamp")
+            };
             if durable {
-                sometimes!(cx, "coordinator: a write goes on with its lease");
+                sometimes!(cx, "coordinator: a write resumes after waiting for a timestamp");
                 self.choose(cx, request, floor);
             } else {
                 let need = pending.need.at_least();
@@ -156,9 +162,9 @@ impl Coordinator {
         }
     }
 
-    /// Stores the client's content under a version that is chosen already.
+    /// Starts the store phase of a write whose version has been chosen.
     pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight stores");
+        let pending = self.pending(request).expect("only a request in flight can store");
         let Goal::Write(write) = &pending.goal else { unreachable!("only writes choose versions") };
         if write.versions == Versions::Home {
             return self.find_again(cx, request, version);
@@ -167,9 +173,9 @@ impl Coordinator {
         let expiry = Self::ends(cx, lasts).map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
         let record = Record::stamped(version, content).ending(expiry);
         if record.is_deleted() {
-            sometimes!(cx, "coordinator: a deletion is stored");
+            sometimes!(cx, "coordinator: a tombstone is stored");
         }
-        let pending = self.pending(request).expect("seen above");
+        let pending = self.pending(request).expect("checked above");
         let tally = Self::tally(cx, pending);
         if let Some(id) = pending.id.clone() {
             self.operations.chose(&id, version);
@@ -186,7 +192,7 @@ impl Coordinator {
         };
         let sent = record.summary();
         if !held.covers(&sent) {
-            // It says that it has less than we sent: that is no acknowledgement of anything.
+            // The replica's summary does not cover the write, so this is not an acknowledgement.
             return;
         }
         let newest = held.newest();
@@ -194,25 +200,27 @@ impl Coordinator {
             && held != sent
             && write.bound < Some(newest.hlc)
         {
-            // Whoever reads would see that one: this write is not what the key holds now.
-            sometimes!(cx, "coordinator: a write is hidden by a version that runs ahead");
+            // Readers would see the future version, so this write would not be the key's current value.
+            sometimes!(cx, "coordinator: a write is hidden by a future version");
             write.superseded = Some(ClockAhead { by_micros: newest.hlc.ahead_of(cx.now.wall).as_micros() });
             self.note_far(cx, request, newest);
             return self.on_refused(cx, request, from);
         }
-        sometimes!(cx, held != sent, "coordinator: an acknowledgement by a home that holds more");
+        sometimes!(cx, held != sent, "coordinator: a replica with a newer record acks a write");
         if tally.ack(from) == Verdict::Reached {
             self.store_done(cx, request);
         }
     }
 
-    /// Enough homes have it.
+    /// Answers a request whose store phase has reached its quorum.
     pub(super) fn store_done(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight is stored");
-        let Phase::Store { tally, record, write_back } = &pending.phase else { unreachable!("it is being stored") };
+        let pending = self.pending(request).expect("only a request in flight can finish storing");
+        let Phase::Store { tally, record, write_back } = &pending.phase else {
+            unreachable!("the request is in its store phase")
+        };
         let (sent, acks, hints) = (record.summary(), tally.acks(), tally.hints());
         let (kind, response) = if *write_back {
-            sometimes!(cx, "coordinator: a write-back is complete");
+            sometimes!(cx, "coordinator: a write-back completes");
             let (record, hints) = (record.clone(), hints.max(pending.hints));
             (PhaseKind::WriteBack, read::read_response(cx, Some(&record), pending.goal.shows_newest(), (tally, hints)))
         } else {
@@ -231,18 +239,18 @@ impl Coordinator {
 }
 
 marks! {
-    "coordinator: a home holds a version that runs ahead",
-    "coordinator: a version from the future that no quorum knows",
-    "coordinator: a deletion is stored",
-    "coordinator: a home has to mint this write",
-    "coordinator: a version right above one from a faster clock",
-    "coordinator: a write cannot wait for the wall",
-    "coordinator: a write goes on with its lease",
-    "coordinator: a write is hidden by a version that runs ahead",
-    "coordinator: a write is refused, since this node's wall is in doubt",
-    "coordinator: a write waits for a lease",
-    "coordinator: a write waits for the wall after a restart",
-    "coordinator: a write waits until a majority has told its walls",
-    "coordinator: a write-back is complete",
-    "coordinator: an acknowledgement by a home that holds more",
+    "coordinator: a replica holds a future version",
+    "coordinator: a client presents a future version that the quorum does not have",
+    "coordinator: a tombstone is stored",
+    "coordinator: a write is forwarded so that a replica assigns its dot",
+    "coordinator: a version directly follows one from a faster clock",
+    "coordinator: the restart hold outlasts a write's deadline",
+    "coordinator: a write resumes after waiting for a timestamp",
+    "coordinator: a write is hidden by a future version",
+    "coordinator: a write is rejected because the local wall clock is untrusted",
+    "coordinator: a write waits for a timestamp lease",
+    "coordinator: a write waits for the restart hold to end",
+    "coordinator: a write waits for clock readings from a majority",
+    "coordinator: a write-back completes",
+    "coordinator: a replica with a newer record acks a write",
 }

@@ -1,13 +1,17 @@
-//! Bringing one home what it has missed, partition by partition.
+//! Hint replay, sender side: sends one replica the writes it missed, partition by partition.
 //!
-//! Of each partition the notes are read in order, then the record of each noted key, and that is sent: as much at a time as
-//! the home has granted. When all of it is durable there, the notes go. A key that is noted once more meanwhile keeps its
-//! note, and the partition is gone through once more: what was sent may be older than what the home has missed since.
+//! For each partition the hints are scanned in order, and the current record of each hinted key is read and sent,
+//! within the window that the replica has granted. A hint is deleted once the replica has its record durably. If a key
+//! is hinted again during replay, its hint is kept and the partition is scanned again, because the record already sent
+//! may be older than the new write.
 //!
-//! Of a partition that is needed as a whole all records are brought first, but for those that its home has already
-//! ([`super::weighing`]), and then what was noted meanwhile; where copies are compared, what was noted, and comparing finds the rest.
-//! Where the home keeps the partition no more, notes go without being read; but what this node keeps in the place of homes is noted
-//! for those of now first, since it may be nowhere else.
+//! If the replica needs the whole partition, all records are sent first, except for Merkle leaves that already match,
+//! and then the hints. If anti-entropy covers the two replicas, only the hints are replayed, and anti-entropy repairs
+//! the rest.
+//!
+//! If the target is no longer a replica of the partition, its hints are deleted without reading their records. Records
+//! that this node holds as a fallback replica are first hinted for the current replicas, because they may exist nowhere
+//! else.
 
 use super::region_fanout::named;
 use super::transfer::{Leg, Next, Pass};
@@ -28,19 +32,20 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// So many records are on their way at most: small ones cost their home more by their number than by their size.
+/// Maximum number of unacknowledged records. For small records, the receiver's cost depends more on their number than
+/// on their size.
 const ON_THEIR_WAY_MAX: usize = 128;
-/// Bytes of notes that are read at a time.
+/// Bytes of hints read per scan.
 const NOTES_BYTES: u32 = 64 << 10;
-/// Notes are taken away so many at a time, or fewer where the log takes no record of so many.
+/// Number of delivered hints deleted per batch. A batch is split if it would exceed the maximum log record size.
 const FORGET_TOGETHER: usize = 64;
 
-/// What is being brought to one home.
+/// The state of hint replay to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Handoff {
-    /// Bytes that may be on their way at a time; nothing before the home has said so.
+    /// Maximum bytes in flight, as granted by the replica. 0 until the grant arrives.
     window: u32,
-    /// When it last got on.
+    /// The time of the last progress.
     pub(super) last: Instant,
     sent: BTreeMap<u64, Sent>,
     pub(super) leg: Option<Leg>,
@@ -50,7 +55,7 @@ pub(super) struct Handoff {
 struct Sent {
     note: Note,
     bytes: usize,
-    /// It was noted once more since it was read.
+    /// Whether the key was hinted again after this record was read.
     is_old: bool,
 }
 
@@ -63,12 +68,13 @@ impl Handoff {
         now > self.last + patience
     }
 
-    /// The partition that is being brought.
+    /// Returns the partition being replayed.
     pub(super) fn at_hand(&self) -> Option<Lacking> {
         self.leg.as_ref().map(|leg| leg.of)
     }
 
-    /// A key of a partition is noted. True if that partition is at hand.
+    /// Handles a new hint, which must outlive any replay of an older record. Returns true if its partition is being
+    /// replayed.
     pub(super) fn note(&mut self, of: Lacking, note: &Note) -> bool {
         let Some(leg) = self.leg.as_mut().filter(|leg| leg.of == of) else { return false };
         leg.once_more = true;
@@ -80,7 +86,7 @@ impl Handoff {
         true
     }
 
-    /// A home has missed something of a partition that could not be noted.
+    /// Records that the replica missed a write for which no hint could be stored.
     pub(super) fn passes_over(&mut self, of: Lacking) {
         if let Some(leg) = self.leg.as_mut().filter(|leg| leg.of == of) {
             leg.passed_over = true;
@@ -88,7 +94,7 @@ impl Handoff {
         }
     }
 
-    /// A home beside this one has missed something of a key.
+    /// Records that another replica missed a write to `key`, so that the record read earlier is not forwarded to it.
     pub(super) fn hands_on_no_more(&mut self, of: Lacking, key: &Key) {
         if let Some(leg) = &mut self.leg
             && leg.of != of
@@ -98,7 +104,7 @@ impl Handoff {
         }
     }
 
-    /// Whether what it is brought goes on to homes beside it.
+    /// Returns whether this replay may be forwarded to other replicas in the target's region.
     pub(super) fn hands_on(&self) -> bool {
         self.window > 0 && self.leg.as_ref().is_none_or(|leg| leg.pass == Pass::Notes)
     }
@@ -110,7 +116,8 @@ impl Handoff {
 }
 
 impl Hints {
-    /// Offers a home what it has missed, if it is there. What it keeps no more is forgotten without asking.
+    /// Starts a handoff, and sends the replica an offer if it is reachable. Hints for partitions that it no longer
+    /// replicates are deleted without waiting for a grant.
     pub(super) fn begin(&mut self, cx: &mut Context<'_>, home: NodeId) {
         self.handoffs.insert(home, Handoff::new(cx.instant()));
         if cx.shared.cluster.names(home) && cx.shared.liveness.reachable(home) {
@@ -130,7 +137,8 @@ impl Hints {
         self.go_on(cx, home);
     }
 
-    /// All that was noted of the partition at hand before it was is durable.
+    /// Handles the completion of the barrier write: all earlier hints for the partition are now durable, so the scan
+    /// can start.
     pub(super) fn begun(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: &StoreOutcome) {
         if self.waiting_leg(home, token).is_none() {
             return;
@@ -139,13 +147,13 @@ impl Hints {
             self.weigh(cx, home);
             return self.go_on(cx, home);
         }
-        // The disk is failing; whoever looks again later begins anew.
+        // The disk is failing. Drop the handoff; the next periodic check restarts it.
         self.handoffs.remove(&home);
     }
 
-    /// Begins with the next partition of which a home lacks something.
+    /// Starts the next partition for which the replica has a backlog.
     fn take_up(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        // One that its disk has lost is in nobody's way: the others come first.
+        // Resume after the partition that failed last time, so that it does not block the others.
         let behind = |of: &Lacking| self.refused.get(&home).is_some_and(|refused| of > refused);
         let open = || self.kept_for(home).filter(|(of, _)| !self.waits_for_comparison(of));
         let next = open().find(|(of, _)| behind(of));
@@ -156,16 +164,16 @@ impl Hints {
             return;
         }
         let is_compared = !is_void && self.leaves_to_comparing(cx, of, kept);
-        let handoff = self.handoffs.get_mut(&home).expect("seen above");
+        let handoff = self.handoffs.get_mut(&home).expect("the handoff and its transfer were looked up above");
         handoff.leg = Some(Leg::of(of, kept, is_void, is_compared));
-        // A scan shows what is durable, and what was noted just now may not be. Storage does one thing after the other: once this
-        // is said again, whatever was noted before it is there.
+        // A scan sees only durable rows, and the latest hints may not be durable yet. Storage is ordered, so rewriting
+        // the backlog row acts as a barrier for all earlier hints.
         let mark = Step::Fact(Box::new(Fact::Hints { of, kept }));
         let token = self.apply(cx, Several::one(mark), Purpose::Begin { home });
         self.wait(home, token);
     }
 
-    /// Does all that can be done now.
+    /// Advances the handoff until it has to wait for storage or for the replica.
     pub(super) fn go_on(&mut self, cx: &mut Context<'_>, home: NodeId) {
         loop {
             let Some(handoff) = self.handoffs.get_mut(&home) else { return };
@@ -191,7 +199,7 @@ impl Hints {
                     let of @ Lacking { group, partition, .. } = leg.of;
                     beside.retain(|&home| !leg.apart.contains(&(home, note.key.clone())));
                     if !handoff.has_room_for(bytes) {
-                        let leg = handoff.leg.as_mut().expect("seen above");
+                        let leg = handoff.leg.as_mut().expect("the handoff and its transfer were looked up above");
                         return leg.next.push_front(Next { note, beside, record: Some(record) });
                     }
                     self.brought += 1;
@@ -208,23 +216,28 @@ impl Hints {
         }
     }
 
-    /// A home keeps a partition no more, of which it has missed something: whoever does now may lack it.
+    /// Re-hints a fallback record for the current replicas, after its original target has stopped replicating the
+    /// partition.
     fn pass_on(&mut self, cx: &mut Context<'_>, of: Lacking, note: &Note) {
         if note.stands == Stands::AsHint {
-            sometimes!(cx, "handoff: what was kept for a home goes to those of now");
+            sometimes!(cx, "handoff: fallback record is retargeted to the current replicas");
             let replicas = cx.shared.cluster.replicas(of.group, of.partition);
             let homes: Vec<NodeId> = replicas.homes().map(|home| home.node).collect();
             self.keep_for(cx, (of.group, of.partition), &homes, note);
         }
     }
 
-    /// Reads the next notes of the partition at hand, or the next records where all are needed.
+    /// Scans the partition's next hints, or its next records in a full transfer.
     fn read_on(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let leg = self.handoffs.get_mut(&home).and_then(|handoff| handoff.leg.as_mut()).expect("the caller saw it");
+        let leg = self
+            .handoffs
+            .get_mut(&home)
+            .and_then(|handoff| handoff.leg.as_mut())
+            .expect("the caller checked that the handoff has a transfer");
         let (range, after, bytes_max) = match leg.pass {
             Pass::Everything(stands) => (stands.range(leg.of), leg.after.clone(), SCAN_BYTES_MAX),
             Pass::Notes => {
-                // Behind the home's number alone, with which the names of its notes begin.
+                // Hint rows are keyed by target node id first, so start after the bare id.
                 let first = || Bytes::copy_from_slice(&home.0.to_be_bytes());
                 (leg.of.notes(), Some(leg.after.clone().unwrap_or_else(first)), NOTES_BYTES)
             }
@@ -237,8 +250,8 @@ impl Hints {
     pub(super) fn scanned(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: StoreOutcome) {
         let Some(leg) = self.waiting_leg(home, token) else { return };
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
-            sometimes!(cx, "handoff: what is kept cannot be read");
-            // It is in the way of none of the others.
+            sometimes!(cx, "handoff: scan of the backlog fails");
+            // Remember the failed partition, so that the next attempt starts with the others.
             let of = leg.of;
             self.refused.insert(home, of);
             drop(self.handoffs.remove(&home));
@@ -251,7 +264,7 @@ impl Hints {
             match (leg.pass, value) {
                 (Pass::Everything(Stands::AmongData), _) if has(&same, cx.shared.hashes.leaf(&name)) => {}
                 (Pass::Everything(stands), RowValue::Record(record)) => {
-                    let key = Key::new(name).expect("records are named by keys");
+                    let key = Key::new(name).expect("the key of a record row is a valid key");
                     leg.next.push_back(Next { note: Note { stands, key }, beside: Vec::new(), record: Some(record) });
                 }
                 (_, value) => match Note::of_row(home, &name) {
@@ -259,7 +272,7 @@ impl Hints {
                         let beside = if let RowValue::Bytes(names) = value { named(&names) } else { Vec::new() };
                         leg.next.push_back(Next { note, beside, record: None });
                     }
-                    // Those for the next home.
+                    // The scan has reached the hints of the next replica.
                     None => {
                         leg.is_read = true;
                         break;
@@ -270,16 +283,16 @@ impl Hints {
         self.go_on(cx, home);
     }
 
-    /// The partition at hand, if storage was asked for something; it has done it.
+    /// Returns the current transfer if it is waiting for `token`, and clears the wait.
     fn waiting_leg(&mut self, home: NodeId, token: StoreToken) -> Option<&mut Leg> {
         let leg = self.handoffs.get_mut(&home)?.leg.as_mut()?;
         leg.waits.take_if(|waits| *waits == token).map(|_| leg)
     }
 
-    /// The partition at hand goes on when storage has done this.
+    /// Suspends the current transfer until the storage operation `token` completes.
     fn wait(&mut self, home: NodeId, token: StoreToken) {
         let leg = self.handoffs.get_mut(&home).and_then(|handoff| handoff.leg.as_mut());
-        leg.expect("the caller saw it").waits = Some(token);
+        leg.expect("the caller checked that the handoff has a transfer").waits = Some(token);
     }
 
     pub(super) fn read(
@@ -294,24 +307,24 @@ impl Hints {
             StoreOutcome::Found { value: Some(RowValue::Record(record)) } => {
                 leg.next.push_front(Next { record: Some(record), ..next });
             }
-            // It is damaged here, or gone: there is nothing to bring.
+            // The local record is corrupt or gone, so there is nothing to replay.
             _ => {
-                sometimes!(cx, "handoff: a noted record is not there");
+                sometimes!(cx, "handoff: hinted record is missing");
                 leg.settled.push(next.note);
             }
         }
         self.go_on(cx, home);
     }
 
-    /// A home has durably taken what was brought.
+    /// Handles a replica's acknowledgement that a replayed record is durable.
     pub(super) fn taken(&mut self, cx: &mut Context<'_>, home: NodeId, number: u64) {
         self.taken_from_another(cx, home, number);
         let Some(handoff) = self.handoffs.get_mut(&home) else { return };
         let Some(Sent { note, is_old, .. }) = handoff.sent.remove(&number) else { return };
         handoff.last = cx.instant();
         cx.notice(HintNotice::Taken { home });
-        sometimes!(cx, is_old, "handoff: a key is noted again while it is brought");
-        let leg = handoff.leg.as_mut().expect("something of it was on its way");
+        sometimes!(cx, is_old, "handoff: key is hinted again during replay");
+        let leg = handoff.leg.as_mut().expect("a record in flight belongs to a transfer");
         if !is_old && leg.pass == Pass::Notes {
             leg.settled.push(note);
         }
@@ -323,35 +336,36 @@ impl Hints {
         self.go_on(cx, home);
     }
 
-    /// The home has all that was read for it of the partition at hand.
+    /// Ends the current pass, once the replica has acknowledged everything in it, and starts the next one if needed.
     fn finish(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let handoff = self.handoffs.get_mut(&home).expect("the caller saw it");
-        let mut leg = handoff.leg.take().expect("the caller saw it");
+        let handoff = self.handoffs.get_mut(&home).expect("the caller checked that the handoff has a transfer");
+        let mut leg = handoff.leg.take().expect("the caller checked that the handoff has a transfer");
         let of = leg.of;
         self.forget(cx, of, core::mem::take(&mut leg.settled));
         match leg.pass {
             Pass::Everything(Stands::AmongData) => leg.begin(Pass::Everything(Stands::AsHint)),
             Pass::Everything(Stands::AsHint) if leg.passed_over => {
-                sometimes!(cx, "handoff: everything has to be brought once more");
+                sometimes!(cx, "handoff: full transfer must be repeated");
                 return;
             }
             Pass::Everything(Stands::AsHint) => {
-                sometimes!(cx, "handoff: a home has got everything of a partition");
-                // What was noted before and since is still to be looked at.
-                let kept = self.kept.get_mut(&of).expect("it is being brought");
+                sometimes!(cx, "handoff: full transfer of a partition completes");
+                // The hints from before and during the full transfer still have to be replayed.
+                let kept = self.kept.get_mut(&of).expect("a partition in transfer has a backlog");
                 kept.everything = false;
                 let mark = Step::Fact(Box::new(Fact::Hints { of, kept: *kept }));
                 self.apply(cx, Several::one(mark), Purpose::Tidy(of));
                 leg.begin(Pass::Notes);
             }
             Pass::Notes if leg.once_more => {
-                sometimes!(cx, "handoff: a partition is gone through once more");
+                sometimes!(cx, "handoff: partition is scanned again for new hints");
                 return;
             }
             Pass::Notes if leg.is_compared => {
-                // Where a copy has begun anew meanwhile nobody compares it, and all of it has to be brought.
+                // If a replica has started rebuilding meanwhile, anti-entropy does not cover it, and a full transfer is
+                // needed.
                 if cx.shared.cluster.replicas(of.group, of.partition).are_compared(cx.shared.me, home) {
-                    sometimes!(cx, "handoff: comparing has to find what else a home lacks");
+                    sometimes!(cx, "handoff: remaining differences are left to anti-entropy");
                     self.compared.insert(of, Comparison::Waits(cx.instant()));
                     self.to_compare.insert(home);
                 }
@@ -371,20 +385,20 @@ impl Hints {
                 return self.has_all(cx, of);
             }
         }
-        self.handoffs.get_mut(&home).expect("seen above").leg = Some(leg);
+        self.handoffs.get_mut(&home).expect("the handoff and its transfer were looked up above").leg = Some(leg);
     }
 
-    /// Whether nobody needs what this node keeps of a partition in the place of its homes, once this home has it.
+    /// Returns whether this node's fallback records for the partition can be deleted once this target has them.
     fn may_clear(&self, cx: &Context<'_>, of: Lacking) -> bool {
         !is_home(cx, of) && self.beside(of).is_none()
     }
 
-    /// Another home for which something of the same partition is kept.
+    /// Returns another replica that has a backlog for the same partition.
     fn beside(&self, of: Lacking) -> Option<Lacking> {
         self.kept.keys().copied().find(|other| *other != of && *other == Lacking { home: other.home, ..of })
     }
 
-    /// A part of what was kept is gone.
+    /// Handles the deletion of one range of fallback records.
     pub(super) fn cleared(&mut self, cx: &mut Context<'_>, home: NodeId, token: StoreToken, outcome: StoreOutcome) {
         let Some(leg) = self.waiting_leg(home, token) else { return };
         let (of, is_full) = (leg.of, matches!(outcome, StoreOutcome::Failed { error: StoreError::Full }));
@@ -399,7 +413,7 @@ impl Hints {
         self.go_on(cx, home);
     }
 
-    /// Takes away notes that have done their work.
+    /// Deletes delivered hints and releases their quota.
     fn forget(&mut self, cx: &mut Context<'_>, of: Lacking, settled: Vec<Note>) {
         let (mut steps, mut bytes) = (Vec::new(), 0);
         for note in settled {
@@ -425,7 +439,7 @@ impl Hints {
         token
     }
 
-    /// Nothing of a partition is kept for a home any more.
+    /// Removes a replica's backlog for one partition.
     pub(super) fn lacks_nothing(&mut self, cx: &mut Context<'_>, of: Lacking) {
         self.kept.remove(&of);
         self.compared.remove(&of);
@@ -436,7 +450,7 @@ impl Hints {
     }
 
     fn drained(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let handoff = self.handoffs.remove(&home).expect("the caller saw it");
+        let handoff = self.handoffs.remove(&home).expect("the caller checked that the handoff has a transfer");
         self.refused.remove(&home);
         if !self.is_kept_for(home) {
             cx.notice(HintNotice::Drained { home });
@@ -447,25 +461,25 @@ impl Hints {
     }
 }
 
-/// Whether this node keeps the partition itself.
+/// Returns whether this node is itself a replica of the partition.
 fn is_home(cx: &Context<'_>, of: Lacking) -> bool {
     cx.shared.cluster.replicas(of.group, of.partition).home(cx.shared.me).is_some()
 }
 
 impl Stands {
-    /// Where such records of a partition stand.
+    /// Returns the row range that holds the partition's records of this kind.
     fn range(self, Lacking { group, partition, .. }: Lacking) -> RowRange {
         RowRange { kind: self.kind(), group, partition }
     }
 }
 
 marks! {
-    "handoff: a home has got everything of a partition",
-    "handoff: a key is noted again while it is brought",
-    "handoff: a noted record is not there",
-    "handoff: a partition is gone through once more",
-    "handoff: comparing has to find what else a home lacks",
-    "handoff: everything has to be brought once more",
-    "handoff: what is kept cannot be read",
-    "handoff: what was kept for a home goes to those of now",
+    "handoff: full transfer of a partition completes",
+    "handoff: key is hinted again during replay",
+    "handoff: hinted record is missing",
+    "handoff: partition is scanned again for new hints",
+    "handoff: remaining differences are left to anti-entropy",
+    "handoff: full transfer must be repeated",
+    "handoff: scan of the backlog fails",
+    "handoff: fallback record is retargeted to the current replicas",
 }

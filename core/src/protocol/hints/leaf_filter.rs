@@ -1,11 +1,11 @@
-//! Bringing all of a partition without what its home has already.
+//! Leaf filter for full partition transfers: skips the Merkle leaves that the target already has.
 //!
-//! Two sisters who furnish the same flat. Each begins in another room, and asks before she carries anything into the next one what
-//! stands there. Everybody who was asked for a partition has to see to it that all that he holds is there, but that need not have
-//! come from him: the home tells its sums ([`crate::hashes`]), and a leaf with the same sum on both sides is left out.
+//! Every source that is asked for a partition must ensure that the target has all of its records, but they need not
+//! come from that source. Sources therefore start with different partitions, and before sending one they ask the target
+//! for its Merkle leaf hashes. A leaf with the same hash on both sides is skipped.
 //!
-//! The sums are compared after the home has asked, so what it lacked then makes them differ. What is written later reaches it as
-//! writes do, or is noted.
+//! The hashes are compared after the target made its request, so anything it was missing then shows up as a difference.
+//! Later writes reach it as normal writes or as hints.
 
 use super::handoff::Handoff;
 use super::transfer::Pass;
@@ -19,9 +19,9 @@ use crate::types::id::NodeId;
 use alloc::vec::Vec;
 
 impl Hints {
-    /// What this node begins with, of the partitions that a home has asked for: others who were asked begin with the rest.
+    /// Returns a requested partition that this node should send first. The other sources start with the rest.
     pub(super) fn first_of_fills(&self, cx: &Context<'_>, home: NodeId) -> Option<(&Lacking, &Kept)> {
-        // One that cannot be brought would come first again and again.
+        // After a failure, skip this preference: the failing partition would be chosen again and again.
         if self.refused.contains_key(&home) {
             return None;
         }
@@ -30,9 +30,13 @@ impl Hints {
         open.find(|of| is_first(cx, of)).and_then(|of| self.kept.get_key_value(of))
     }
 
-    /// Asks a home what it has of the partition at hand, if it is to be brought all of it.
+    /// Asks the target for its leaf hashes, if the current transfer is a full one.
     pub(super) fn weigh(&mut self, cx: &mut Context<'_>, home: NodeId) {
-        let leg = self.handoffs.get_mut(&home).and_then(|handoff| handoff.leg.as_mut()).expect("the caller saw it");
+        let leg = self
+            .handoffs
+            .get_mut(&home)
+            .and_then(|handoff| handoff.leg.as_mut())
+            .expect("the caller checked that the handoff has a transfer");
         let Lacking { group, partition, .. } = leg.of;
         if leg.pass == Pass::Everything(Stands::AmongData) && cx.shared.hashes.tree((group, partition)).is_some() {
             leg.same = None;
@@ -41,11 +45,11 @@ impl Hints {
         }
     }
 
-    /// A home has said what it has of the partition at hand.
+    /// Handles the target's leaf hashes for the current transfer.
     pub(super) fn weighed(&mut self, cx: &mut Context<'_>, home: NodeId, of: Compared, leaves: [u64; 4], sums: &[u64]) {
         let place = (of.group, of.partition);
         let Some(Handoff { leg: Some(leg), last, .. }) = self.handoffs.get_mut(&home) else { return };
-        // What was said of an earlier copy says nothing of this one.
+        // Ignore a reply that was not requested, or that describes an earlier epoch's replica.
         let is_asked = leg.same.is_none() && (leg.of.group, leg.of.partition) == place;
         if !is_asked || of.epoch != cx.shared.cluster.partition_epoch(of.group, of.partition) {
             return;
@@ -56,13 +60,17 @@ impl Hints {
             let sum = if has(&leaves, leaf) { theirs.next().copied().unwrap_or_default() } else { 0 };
             same[leaf / 64] |= u64::from(tree.is_some_and(|tree| tree.leaf(leaf) == sum)) << (leaf % 64);
         }
-        sometimes!(cx, same == [u64::MAX; 4] && leaves != [0; 4], "weighing: somebody else has brought it");
+        sometimes!(
+            cx,
+            same == [u64::MAX; 4] && leaves != [0; 4],
+            "leaf filter: target already has the whole partition from another source"
+        );
         (leg.same, leg.is_read, *last) = (Some(same), same == [u64::MAX; 4], cx.instant());
         self.go_on(cx, home);
     }
 }
 
-/// Tells somebody who is about to bring all of a partition what this node has of it.
+/// Sends this node's leaf hashes for a partition to a source that is about to transfer all of it.
 pub(super) fn tell(cx: &mut Context<'_>, to: NodeId, of: Compared) {
     let Compared { group, partition, epoch } = of;
     let is_known =
@@ -72,7 +80,8 @@ pub(super) fn tell(cx: &mut Context<'_>, to: NodeId, of: Compared) {
     cx.send(to, Body::Hint(HintMessage::Weighed { of, leaves, sums }));
 }
 
-/// Whether this node is the one of those who hold a partition that begins with it.
+/// Returns whether this node is the source that starts with this partition. Partitions are assigned round-robin to the
+/// replicas that hold them.
 fn is_first(cx: &Context<'_>, of: &Lacking) -> bool {
     let replicas = cx.shared.cluster.replicas(of.group, of.partition);
     let holds = |home: &NodeId| *home != of.home && !replicas.is_filled_later(*home);
@@ -82,5 +91,5 @@ fn is_first(cx: &Context<'_>, of: &Lacking) -> bool {
 }
 
 marks! {
-    "weighing: somebody else has brought it",
+    "leaf filter: target already has the whole partition from another source",
 }

@@ -1,38 +1,38 @@
-//! Hinted handoff: what a home has missed is brought to it once it is back, without anybody reading.
+//! Hinted handoff: replays missed writes to a replica when it becomes reachable again, without waiting for a read.
 //!
-//! A neighbour who takes in the post. A write is done once enough homes hold it; whoever was away then lacks it. One of the
-//! homes that hold it notes the key for each that does not, and when that one is there again it brings what it holds of
-//! the noted keys by then: of many writes to a key the newest goes, once. Only the key is noted, since the record stands
-//! here among the data.
+//! A write completes once a quorum has it, so a replica that was down misses it. One replica that has the write records
+//! a *key-only hint* for each that does not. When the target returns, the holder sends its current record of each
+//! hinted key, so a key is sent once however often it was written. The hint needs no value, because the record is in
+//! the holder's own data.
 //!
-//! | file    | what it does                                                          |
-//! |---------|-----------------------------------------------------------------------|
-//! | mod     | what is noted for whom, and when it is looked whether he is back      |
-//! | handoff | bringing it to one home: partition by partition, as fast as it grants |
-//! | leg     | one partition of that                                                 |
-//! | neighbours | one home of another region is brought it for all of them           |
-//! | compared | homes that have missed more than was noted                           |
-//! | intake  | taking it: from few at a time                                         |
-//! | room    | how much is kept for whom, and for how long                           |
-//! | weighing | what a home has already that is to have everything is left out      |
+//! | file | contents |
+//! |---|---|
+//! | mod | recording of hints, and the check for targets that have returned |
+//! | handoff | replay to one target, partition by partition, at the rate that it grants |
+//! | transfer | replay of one partition |
+//! | region_fanout | one replica in a remote region receives a write for all of them |
+//! | overflow | targets that missed more than their hints record |
+//! | receiver | the receiving side, which admits few senders at a time |
+//! | quota | limits on the size and age of hints |
+//! | leaf_filter | skipping of matching Merkle leaves in a full transfer |
 //!
-//! Where too few homes can be reached, other members may stand in for them (`coordinator/sloppy.rs`): such a one keeps the
-//! record itself, as a hint, with a note for each home that lacks it. It may be the only one who has it, so it is refused
-//! where it has no room, and never dropped before the homes have it.
+//! With sloppy quorums, a fallback replica stores the record itself, with a hint for each replica that lacks it. That
+//! may be the only copy, so the write is rejected if there is no space, and the record is never dropped before the
+//! replicas have it.
 //!
-//! Notes are rows, and so is the list of homes and partitions for which there are any, so a restart forgets nothing. A note
-//! goes when its home has what was brought for it on its disk.
+//! Hints are rows, as is the list of targets and partitions that have any, so they survive a restart. A hint is deleted
+//! once its target has durably stored the replayed record.
 //!
-//! There is room for so many, and none for a home that stays away for hours. Of a partition whose notes have no room it is noted that
-//! its home may lack anything. Once that is back, what was noted is brought, and then the two compare their copies until they are
-//! the same ([`crate::repair`]): a home that was away for a day is not sent what it has had for a year. Only where copies are not
-//! compared it is brought everything.
+//! Hint storage is bounded in size, and no hints are added for a replica that has been down for hours. When a hint is
+//! refused, its partition is marked as overflowed: the target may lack anything. On its return, the recorded hints are
+//! replayed and anti-entropy then runs until the two copies are equal, so the target is not sent data that it already
+//! has. The whole partition is sent only where anti-entropy does not apply.
 //!
-//! Where this ends: a coordinator that dies, or whose word to a home is lost, has noted nothing. Hints are the quick way and
-//! not the only one: homes compare what they hold ([`crate::repair`]), and reads repair what they meet.
+//! Limits: if a coordinator crashes, or its request to the hint holder is lost, no hint is recorded. Anti-entropy and
+//! read repair cover those cases.
 //!
-//! State: the list, those that are being brought something, those that are being compared, those that bring us something, and what
-//! is at the disk.
+//! State: the backlog list, the outgoing replays, the pending comparisons, the incoming replays and the storage
+//! operations in flight.
 //!
 //! Source: DeCandia et al., *Dynamo* (SOSP 2007), section 4.6.
 
@@ -74,79 +74,80 @@ use transfer::Next;
 pub(crate) struct Hints {
     kept: BTreeMap<Lacking, Kept>,
     room: Room,
-    /// Those that may lack anything, and are there again.
+    /// Overflowed targets that are reachable again.
     compared: BTreeMap<Lacking, Comparison>,
     to_compare: BTreeSet<NodeId>,
-    /// Homes that are there again and are brought what they have missed.
+    /// The replays in progress, by target replica.
     handoffs: BTreeMap<NodeId, Handoff>,
-    /// The partition that a home did not take in, or that cannot be read here, the last time that it was brought something.
+    /// For each replica, the partition at which its last replay stopped, because the replica did not accept it or it is
+    /// unreadable here.
     refused: BTreeMap<NodeId, Lacking>,
-    /// Of these a full disk has kept what was to go: they are gone through once more.
+    /// Targets whose hints could not be deleted because the disk was full. They are processed again.
     untidy: BTreeSet<Lacking>,
-    /// Counts what was brought to anybody; each boot begins elsewhere.
+    /// Sequence number of replayed records, across all targets. Each boot starts at a different offset.
     brought: u64,
     handed_on: HandedOn,
     intake: Intake,
     at_disk: BTreeMap<StoreToken, Purpose>,
-    /// Copies that have just begun, by the epochs that made them, and whether they were brought all that is here.
+    /// Replicas being rebuilt from this node: the generation of each, and whether it has been sent all local data.
     fills: BTreeMap<Lacking, (Epoch, bool)>,
 }
 
-/// What somebody has said that concerns others.
+/// Information in a hint message that other protocols need.
 pub(crate) enum Heard {
     Nothing,
-    /// The homes of a partition are others now.
+    /// The partition has a newer configuration.
     Moved(PartitionConfig),
-    /// This node's copy of a partition, made by that epoch, has all that the speaker held.
+    /// The sender has streamed all its data to this node's replica of the partition, of the given generation.
     Filled((GroupId, PartitionId), Epoch),
 }
 
-/// What follows when storage has done something.
+/// The purpose of a storage operation in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Purpose {
-    /// It was noted that a home lacks something of a partition.
+    /// Recording hints for a target.
     Keep(Lacking),
-    /// Notes of that were taken away, or the list was brought up to date.
+    /// Deleting a target's hints, or updating the backlog list.
     Tidy(Lacking),
-    /// All that was noted so far for a home of one partition.
+    /// Starting the replay of one partition to a replica, covering the hints recorded so far.
     Begin { home: NodeId },
-    /// The next notes, or records, for a home.
+    /// Scanning the next hints or records for a replica.
     Scan { home: NodeId },
-    /// A record that a home has missed.
+    /// Reading a record that a replica missed.
     Read { home: NodeId, next: Next },
-    /// What was kept in the place of homes is taken away.
+    /// Deleting records that were held as a fallback.
     Clear { home: NodeId },
-    /// What another node has brought, or had handed on.
+    /// Storing a record that another node replayed, directly or through a relay.
     Take { from: NodeId, number: u64, bytes: usize },
 }
 
-/// That a home has missed something of a key.
+/// A key-only hint: a replica has missed a write to this key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
     stands: Stands,
     key: Key,
 }
 
-/// Where the record stands that is to be brought.
+/// The location of the record to replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Stands {
-    /// This node is a home.
+    /// In the data rows: this node is a replica.
     AmongData,
-    /// It keeps the record in the place of one.
+    /// In the hint rows: this node is a fallback.
     AsHint,
 }
 
-/// A note takes so much beside its key.
+/// Size of a hint, excluding its key.
 const NOTE_BYTES: usize = 32;
 
 impl Hints {
     pub(crate) fn recover(durable: &DurableState, boot: Boot) -> Self {
-        // What a home signs for late was brought in an earlier boot.
+        // Start from a per-boot offset, so that a late ack for an earlier boot matches nothing.
         let brought = boot.0 << 20;
         Self { kept: durable.hints.clone(), room: Room::recover(durable), brought, ..Self::default() }
     }
 
-    /// What concerns others is returned.
+    /// Handles a hint message and returns what other protocols need to know of it.
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: HintMessage) -> Heard {
         match message {
             HintMessage::Keep { key, homes } => self.keep(cx, &key, &homes),
@@ -172,7 +173,7 @@ impl Hints {
         Heard::Nothing
     }
 
-    /// A home has a new copy of a partition: it is brought all that stands here.
+    /// Handles a rebuild request: sends the replica all local data of the partition.
     fn fill(&mut self, cx: &mut Context<'_>, of: Lacking, life: Epoch) {
         let Lacking { home, group, partition } = of;
         if !cx.shared.cluster.could_name(group, partition) {
@@ -194,7 +195,7 @@ impl Hints {
         let kept = *kept;
         let token = cx.persist(Owner::Hints, Fact::Hints { of, kept });
         self.at_disk.insert(token, Purpose::Keep(of));
-        // What an earlier copy was brought says nothing of this one.
+        // The progress of a transfer to an earlier generation does not apply to this one.
         if self.handoffs.get(&home).is_some_and(|handoff| handoff.at_hand() == Some(of)) {
             self.handoffs.remove(&home);
         }
@@ -204,7 +205,7 @@ impl Hints {
         self.look_later(cx);
     }
 
-    /// All that was kept for a home of a partition is there.
+    /// Completes a pending rebuild request, now that the target has everything held for it.
     fn has_all(&mut self, cx: &mut Context<'_>, of: Lacking) {
         if let Some((life, is_full)) = self.fills.get_mut(&of).filter(|(_, is_full)| !is_full) {
             *is_full = true;
@@ -217,8 +218,8 @@ impl Hints {
         cx.send(home, Body::Hint(HintMessage::Filled { group, partition, life }));
     }
 
-    /// Some of what was noted here of these partitions may be lost: whoever waits for some of it may lack anything. Returns what says
-    /// so.
+    /// Marks the backlogs of these partitions as overflowed, because some of their hints may have been lost. Returns
+    /// the steps that persist this.
     pub(crate) fn have_holes(&mut self, partitions: &[(GroupId, PartitionId)]) -> Vec<Step> {
         let mut steps = Vec::new();
         let kept = self.kept.iter_mut().filter(|(of, _)| partitions.contains(&(of.group, of.partition)));
@@ -230,7 +231,8 @@ impl Hints {
         steps
     }
 
-    /// Partitions have other homes now. Where this node stood in for those before, whoever is new may lack all that it keeps.
+    /// Handles changed replica sets. If this node holds fallback records for a partition, its new replicas may lack all
+    /// of them.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
         self.compared.retain(|of, _| !partitions.contains(&(of.group, of.partition)));
         for &(group, partition) in partitions {
@@ -246,7 +248,7 @@ impl Hints {
             if !self.kept.iter().any(is_there) {
                 continue;
             }
-            sometimes!(cx, "hints: a partition moves for whose homes this node stood in");
+            sometimes!(cx, "hints: a partition moves while this node holds fallback records for it");
             let replicas = cx.shared.cluster.replicas(group, partition);
             let all = replicas.homes().map(|home| Lacking { home: home.node, group, partition });
             let new: Vec<Lacking> = all.filter(|of| !self.kept.contains_key(of)).collect();
@@ -260,12 +262,12 @@ impl Hints {
         }
     }
 
-    /// Some homes of a key may lack what this one holds of it.
+    /// Records hints for replicas that may lack this node's record of a key.
     fn keep(&mut self, cx: &mut Context<'_>, key: &Key, homes: &[NodeId]) {
         let Some(Place { group, partition, .. }) = cx.shared.cluster.place(key) else { return };
         let replicas = cx.shared.cluster.replicas(group, partition);
         if replicas.home(cx.shared.me).is_none() {
-            return sometimes!(cx, "hints: asked to keep what is not here");
+            return sometimes!(cx, "hints: a non-replica is asked to hold a hint");
         }
         let me = cx.shared.me;
         let homes = homes.iter().copied().filter(|&home| home != me && replicas.home(home).is_some());
@@ -275,7 +277,7 @@ impl Hints {
         self.look_later(cx);
     }
 
-    /// What else has to be done in the same step as what this node was asked for; absent where there is no room for it.
+    /// Returns the hint steps to apply atomically with a replica request, or `None` if there is no space for them.
     pub(crate) fn hold(&mut self, cx: &mut Context<'_>, asked: &Admitted) -> Option<Vec<Step>> {
         match &asked.asked {
             ReplicaRequest::Store { key, record, keep_for, .. } if !keep_for.is_empty() => {
@@ -286,21 +288,21 @@ impl Hints {
         }
     }
 
-    /// This node may store a record in the place of homes. Returns the notes that have to be made in the same step, so that
-    /// none is kept of which nobody knows for whom; absent where there is no room, or this node leaves and takes nothing more.
+    /// Accepts a record as a fallback. Returns the hint steps to apply atomically with it, so that no record is stored
+    /// without its targets. Returns `None` if there is no space or this node is leaving.
     pub(crate) fn stand_in(&mut self, cx: &mut Context<'_>, held: &Held) -> Option<Vec<Step>> {
         let Held { place: (group, partition), key, bytes, homes } = held;
-        let &first = homes.first().expect("it stands in for somebody");
+        let &first = homes.first().expect("a fallback record has at least one target");
         let notes = homes.len() * (NOTE_BYTES + key.bytes().len());
         let config = &cx.shared.config;
         if cx.shared.cluster.is_leaving(cx.shared.me) {
-            // Whoever asks has not heard of that yet.
+            // The coordinator does not know yet that this node is leaving.
             return None;
         }
         let bytes = key.bytes().len() + bytes;
         let has_room = homes.iter().all(|&home| self.room.has(config, home, notes + bytes));
         if !has_room || notes > config.record_bytes_max as usize {
-            sometimes!(cx, "hints: no room to stand in for a home");
+            sometimes!(cx, "hints: a fallback write exceeds the hint quota");
             return None;
         }
         let note = Note { stands: Stands::AsHint, key: key.clone() };
@@ -308,8 +310,8 @@ impl Hints {
         let mut steps = Vec::new();
         for of in homes.iter().copied().map(of) {
             self.note(cx, of, &note, homes, &mut steps);
-            // Said each time: what was said before may not have become durable.
-            let kept = self.kept.get_mut(&of).expect("just noted");
+            // Write the fact every time, since an earlier write of it may have failed.
+            let kept = self.kept.get_mut(&of).expect("the backlog was just recorded");
             kept.stands_in = true;
             steps.push(Step::Fact(Box::new(Fact::Hints { of, kept: *kept })));
         }
@@ -332,14 +334,15 @@ impl Hints {
         }
     }
 
-    /// Remembers that a home has missed something, as all of `homes` have. Adds what makes it durable by key, if it is noted so.
+    /// Records that a target missed a write, as all the given replicas did. Appends the steps for a key-only hint,
+    /// unless the backlog has overflowed.
     fn note(&mut self, cx: &mut Context<'_>, of: Lacking, note: &Note, homes: &[NodeId], steps: &mut Vec<Step>) {
         self.handed_on.missed_again(of.home, &note.key);
         self.handoffs.values_mut().for_each(|handoff| handoff.hands_on_no_more(of, &note.key));
         let at_work = self.handoffs.get_mut(&of.home).is_some_and(|handoff| handoff.note(of, note));
         let is_there = self.compare_again(of) || at_work;
         if self.kept.get(&of).is_some_and(|kept| kept.everything) && !is_there {
-            return sometimes!(cx, "hints: one more for a home that may lack anything");
+            return sometimes!(cx, "hints: an overflowed target misses another write");
         }
         let more = NOTE_BYTES + note.key.bytes().len();
         let is_late = !is_there && self.is_late(cx, of, note);
@@ -354,7 +357,7 @@ impl Hints {
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        let purpose = self.at_disk.remove(&token).expect("storage ends what was asked for, once");
+        let purpose = self.at_disk.remove(&token).expect("each storage operation completes exactly once");
         match (purpose, outcome) {
             (Purpose::Keep(of), StoreOutcome::Failed { .. }) => self.not_noted(cx, of),
             (Purpose::Tidy(of), StoreOutcome::Failed { error: StoreError::Full }) => self.tidy_later(cx, of),
@@ -367,13 +370,13 @@ impl Hints {
                 self.intake.stored(cx, Some((from, number)));
             }
             (Purpose::Take { .. }, _) => {
-                sometimes!(cx, "hints: what was brought could not be stored");
+                sometimes!(cx, "hints: a replayed record could not be stored");
                 self.intake.stored(cx, None);
             }
         }
     }
 
-    /// Not at once: the disk would refuse it again, as fast as it is asked.
+    /// Retries a deletion on the next check. An immediate retry would spin on the full disk.
     fn tidy_later(&mut self, cx: &mut Context<'_>, of: Lacking) {
         self.untidy.insert(of);
         self.look_later(cx);
@@ -394,7 +397,8 @@ impl Hints {
         }
     }
 
-    /// Is somebody back who has missed something? A node that does not count yet says nothing.
+    /// Drops stuck replays and starts replays to the targets that have hints. A node that is not serving yet starts
+    /// none.
     fn look(&mut self, cx: &mut Context<'_>, counts: bool) {
         let patience = cx.shared.config.request_timeout;
         let now = cx.instant();
@@ -426,7 +430,7 @@ impl Hints {
         self.kept.range(from..).next().map(|(of, _)| of.home).filter(|&home| Some(home) != after)
     }
 
-    /// Homes do not all begin in the same moment to bring something to one that has just come back.
+    /// Schedules the next check with jitter, so that hint holders do not all replay to a returning replica at once.
     fn look_later(&self, cx: &mut Context<'_>) {
         let has_work = !self.kept.is_empty() || !self.untidy.is_empty();
         if has_work && !cx.shared.timers.is_set(HintTimer::Look) {
@@ -437,22 +441,22 @@ impl Hints {
         }
     }
 
-    /// Whether something of a partition is still to be brought to somebody.
+    /// Returns whether any hints for a partition are still to be replayed.
     pub(crate) fn keeps_of(&self, place: (GroupId, PartitionId)) -> bool {
         self.kept.keys().any(|of| (of.group, of.partition) == place)
     }
 
-    /// Whether records are kept here in the place of homes.
+    /// Returns whether this node holds any records as a fallback.
     pub(crate) fn stands_in_for_some(&self) -> bool {
         self.kept.values().any(|kept| kept.stands_in)
     }
 
-    /// Bytes of what is kept, and since when the home waits that has waited longest.
+    /// Returns the bytes used by hints, and the start time of the oldest backlog.
     pub(crate) fn room(&self) -> (usize, Option<Hlc>) {
         (self.room.bytes(), self.room.oldest())
     }
 
-    /// Homes for which something is kept here, and of how many partitions.
+    /// Returns the replicas that hints are held for, each with its number of affected partitions.
     pub(crate) fn waiting(&self) -> BTreeMap<NodeId, usize> {
         let mut waiting = BTreeMap::new();
         self.kept.keys().for_each(|of| *waiting.entry(of.home).or_default() += 1);
@@ -460,13 +464,13 @@ impl Hints {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(self.kept.is_empty() || shared.timers.is_set(HintTimer::Look), "whoever is back will be seen");
+        assert!(self.kept.is_empty() || shared.timers.is_set(HintTimer::Look), "pending hints have a timer set");
         self.intake.invariants(shared);
     }
 }
 
 impl Lacking {
-    /// Before everything that a home may lack.
+    /// Returns the lowest target of a replica, as a range bound.
     fn first_of(home: NodeId) -> Self {
         Self { home, group: GroupId(0), partition: PartitionId(0) }
     }
@@ -490,12 +494,13 @@ impl Stands {
 }
 
 impl Note {
-    /// The row of the record that is to be brought.
+    /// Returns the row of the record to replay.
     fn record(&self, Lacking { group, partition, .. }: Lacking) -> Row {
         RowRange { kind: self.stands.kind(), group, partition }.row(self.key.bytes().clone())
     }
 
-    /// The row that says so. Those for one home stand together: its number, the kind of the record, the key.
+    /// Returns the hint's row. Its key is the target's id, the record's row kind and the key, so one target's hints are
+    /// contiguous.
     fn row(&self, of: Lacking) -> Row {
         let mut name = BytesMut::with_capacity(5 + self.key.bytes().len());
         name.put_u32(of.home.0);
@@ -504,7 +509,7 @@ impl Note {
         of.notes().row(name.freeze())
     }
 
-    /// The note of a row; `None` for that of another home.
+    /// Decodes a hint row. Returns `None` if it is for another replica.
     fn of_row(home: NodeId, name: &Bytes) -> Option<Self> {
         let (head, key) = name.split_at_checked(5)?;
         let stands = if head[4] == RowKind::Hint as u8 { Stands::AsHint } else { Stands::AmongData };
@@ -513,21 +518,21 @@ impl Note {
     }
 }
 
-/// Which home has missed something of a key, as the name of a row of [`RowKind::Missed`] says; absent where that is about another
-/// key. For a host that is asked.
+/// Returns the target replica of a [`RowKind::Missed`] row, given the row's key, or `None` if the hint is for another
+/// key. For hosts that inspect hints.
 pub fn who_missed(name: &[u8], key: &[u8]) -> Option<NodeId> {
     let (home, about) = name.split_first_chunk::<4>()?;
     (about.get(1..)? == key).then(|| NodeId(u32::from_be_bytes(*home)))
 }
 
 marks! {
-    "hints: a partition moves for whose homes this node stood in",
-    "hints: asked to keep what is not here",
-    "hints: no room to stand in for a home",
-    "hints: one more for a home that may lack anything",
-    "hints: what was brought could not be stored",
+    "hints: a partition moves while this node holds fallback records for it",
+    "hints: a non-replica is asked to hold a hint",
+    "hints: a fallback write exceeds the hint quota",
+    "hints: an overflowed target misses another write",
+    "hints: a replayed record could not be stored",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] =
     &[&MARKS, &overflow::MARKS, &handoff::MARKS, &receiver::MARKS, &region_fanout::MARKS, &leaf_filter::MARKS];

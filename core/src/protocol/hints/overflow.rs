@@ -1,7 +1,7 @@
-//! Homes that were away for too long, or have missed more than there was room for: comparing finds what they lack.
+//! Hint overflow: anti-entropy finds what a replica lacks when it was down too long or missed more than its hint quota.
 //!
-//! They are brought what was noted for them first. Then both compare their copies ([`crate::repair`]) until these are the same; what
-//! differs is noted by key meanwhile, as if it had just been missed.
+//! The recorded hints are replayed first. The two nodes then compare their copies until they are equal. Each difference
+//! found is recorded as a key-only hint, like a newly missed write.
 
 use super::{Hints, Note, Purpose, Stands};
 use crate::io::effect::HintNotice;
@@ -14,21 +14,21 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// How a home that may lack anything of a partition comes by it, now that it is there again.
+/// The repair progress of an overflowed target that is reachable again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Comparison {
-    /// It is brought what was noted first.
+    /// Its recorded hints must be replayed first.
     Later,
-    /// It has all that was noted, since then.
+    /// All its hints have been replayed since this time; it awaits a comparison.
     Waits(Instant),
-    /// There was no room for what comparing has found: it is brought everything.
+    /// The differences found exceeded the hint quota too, so it gets the whole partition.
     InVain,
 }
 
 impl Hints {
-    /// Whether comparing has to find what a home lacks of a partition. If so, what it misses is noted by key again.
+    /// Returns whether anti-entropy is to find what a target lacks. If so, its missed writes are recorded by key again.
     pub(super) fn leaves_to_comparing(&mut self, cx: &Context<'_>, of: Lacking, kept: Kept) -> bool {
-        // Who has stood in for homes and is one himself now brings himself what he kept; with himself nobody compares anything.
+        // A former fallback that has become a replica replays its records to itself, and cannot compare with itself.
         let compares = of.home != cx.shared.me
             && cx.shared.config.repair_interval > Duration::ZERO
             && cx.shared.cluster.replicas(of.group, of.partition).are_compared(cx.shared.me, of.home);
@@ -40,13 +40,15 @@ impl Hints {
         is_compared
     }
 
-    /// Something is missed by a home that is back: it has to be compared once more, after this. False where it is not compared.
+    /// Records that a returned target missed another write, so that it needs a later comparison. Returns false if it is
+    /// not being compared.
     pub(super) fn compare_again(&mut self, of: Lacking) -> bool {
         let comparison = self.compared.get_mut(&of).filter(|comparison| **comparison != Comparison::InVain);
         comparison.map(|comparison| *comparison = Comparison::Later).is_some()
     }
 
-    /// A home has missed something that is not noted: there was no room, or it has been away for too long.
+    /// Marks a backlog as overflowed after a hint was refused for lack of space or because the target has been down too
+    /// long.
     pub(super) fn pass_over(&mut self, cx: &mut Context<'_>, of: Lacking, is_late: bool) {
         let kept = self.kept.entry(of).or_default();
         if !core::mem::replace(&mut kept.everything, true) {
@@ -58,36 +60,39 @@ impl Hints {
         if let Some(comparison) = self.compared.get_mut(&of) {
             *comparison = Comparison::InVain;
         }
-        sometimes!(cx, is_late, "hints: a home is away for too long");
-        sometimes!(cx, !is_late, "hints: too many to be noted");
+        sometimes!(cx, is_late, "hints: a replica has been down longer than the hint age limit");
+        sometimes!(cx, !is_late, "hints: a backlog overflows for lack of space");
     }
 
-    /// The disk has refused a note. That the home may lack anything is a row of the node's own, for which a full disk keeps room.
+    /// Marks a backlog as overflowed after a hint write failed. That fact is one of the node's own rows, for which a
+    /// full disk reserves space.
     pub(super) fn not_noted(&mut self, cx: &mut Context<'_>, of: Lacking) {
-        sometimes!(cx, "hints: a note could not be made durable");
+        sometimes!(cx, "hints: writing a hint fails");
         self.pass_over(cx, of, false);
         let token = cx.persist(Owner::Hints, Fact::Hints { of, kept: self.kept[&of] });
         self.at_disk.insert(token, Purpose::Tidy(of));
         self.look_later(cx);
     }
 
-    /// Whether a home has been away for too long for a note; whoever is there, or only here, is brought it in any case.
+    /// Returns whether a target has been down too long for a new hint. Fallback records are exempt from the age limit.
     pub(super) fn is_late(&self, cx: &Context<'_>, of: Lacking, note: &Note) -> bool {
         note.stands == Stands::AmongData && self.room.is_late(&cx.shared.config, of.home, cx.now.wall)
     }
 
-    /// Whether all that was noted of a partition was brought, and only comparing can find the rest.
+    /// Returns whether all of a target's hints have been replayed, so that only a comparison can find the rest.
     pub(super) fn waits_for_comparison(&self, of: &Lacking) -> bool {
         matches!(self.compared.get(of), Some(Comparison::Waits(_)))
     }
 
-    /// Homes that may lack anything, and have got all that was noted for them since this was asked last. One that is not found
-    /// equal has its turn again like all others: it may have lost a copy, and then comparing at once would never end.
+    /// Takes the overflowed replicas whose hints have been fully replayed since the last call. One that then compares
+    /// unequal waits for its regular anti-entropy round: it may have lost a copy, and immediate comparisons would never
+    /// end.
     pub(crate) fn take_those_to_compare(&mut self) -> BTreeSet<NodeId> {
         core::mem::take(&mut self.to_compare)
     }
 
-    /// Homes that hold the same as this node, and when that was looked at: who had all that was noted by then lacks nothing.
+    /// Clears the backlogs of replicas that anti-entropy found equal after their hints had been replayed. `equal` gives
+    /// the time of each comparison.
     pub(crate) fn on_equal(&mut self, cx: &mut Context<'_>, equal: &BTreeMap<NodeId, Instant>) {
         let has_all = |(of, comparison): &(&Lacking, &Comparison)| match comparison {
             Comparison::Waits(since) => equal.get(&of.home).is_some_and(|at| at > since),
@@ -95,7 +100,7 @@ impl Hints {
         };
         let done: Vec<Lacking> = self.compared.iter().filter(has_all).map(|(of, _)| *of).collect();
         for of in done {
-            sometimes!(cx, "hints: a home that may have lacked anything holds the same");
+            sometimes!(cx, "hints: an overflowed replica is found equal");
             self.lacks_nothing(cx, of);
             if !self.is_kept_for(of.home) {
                 cx.notice(HintNotice::Drained { home: of.home });
@@ -105,8 +110,8 @@ impl Hints {
 }
 
 marks! {
-    "hints: a home is away for too long",
-    "hints: a home that may have lacked anything holds the same",
-    "hints: a note could not be made durable",
-    "hints: too many to be noted",
+    "hints: a replica has been down longer than the hint age limit",
+    "hints: an overflowed replica is found equal",
+    "hints: writing a hint fails",
+    "hints: a backlog overflows for lack of space",
 }

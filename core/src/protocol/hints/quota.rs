@@ -1,13 +1,13 @@
-//! How much may be kept for homes that are away, and for how long.
+//! Hint quota: limits the size and age of the hints stored for unreachable replicas.
 //!
-//! A cellar that many have a right to: nobody's things may fill more than half of it, and who has not come for a long time gets no
-//! further shelf. So one home that stays away for days takes neither the room of the others nor that of the data.
+//! One replica may use at most half of the total quota, and a replica that has been away too long gets no new hints. A
+//! replica that stays down for days therefore cannot use up the space for other replicas' hints or for the data.
 //!
-//! Who has missed more than there is room for, or longer than it is noted, is compared with this node once he is back
-//! ([`crate::repair`]), which finds the rest.
+//! Writes missed beyond either limit are repaired by anti-entropy when the replica returns.
 //!
-//! State: the bytes that are kept, and since when there is something for whom. Both are durable: a count or a timer in memory would
-//! begin anew with each restart. The bytes err upwards: a key that is noted twice counts twice until its partition is brought.
+//! State: the bytes stored, and the time of each replica's first hint. Both are durable, because in-memory values would
+//! reset at each restart. The byte count errs on the high side: a key hinted twice counts twice until its partition is
+//! replayed.
 
 use crate::io::storage_op::{DurableState, Fact, Lacking, Step};
 use crate::types::config::Config;
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Room {
-    /// Bytes of what is kept of each, for each home, and of all together.
+    /// Bytes stored per replica and partition. The next two fields are the totals per replica and overall.
     of: BTreeMap<Lacking, usize>,
     of_home: BTreeMap<NodeId, usize>,
     all: usize,
@@ -30,7 +30,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Nothing is known of homes for which nothing is kept any more.
+    /// Restores the quota from durable state, ignoring replicas that no longer have a backlog.
     pub(super) fn recover(durable: &DurableState) -> Self {
         let waits = |home: NodeId| durable.hints.keys().any(|of| of.home == home);
         let since = durable.hints_since.iter().filter(|(home, _)| waits(**home));
@@ -45,23 +45,23 @@ impl Room {
         self.all
     }
 
-    /// Since when there has been something for the home that has waited longest.
+    /// Returns the start time of the oldest backlog.
     pub(super) fn oldest(&self) -> Option<Hlc> {
         self.since.values().min().copied()
     }
 
-    /// Whether so much more may be kept for a home.
+    /// Returns whether `more` bytes can be stored for a replica.
     pub(super) fn has(&self, config: &Config, home: NodeId, more: usize) -> bool {
         let taken = self.of_home.get(&home).copied().unwrap_or_default();
         self.all + more <= config.hint_bytes_max && taken + more <= config.hint_bytes_max / 2
     }
 
-    /// Whether a home has been away for so long that nothing more is noted for it by key.
+    /// Returns whether a replica's backlog has reached the maximum age, after which no more keys are hinted for it.
     pub(super) fn is_late(&self, config: &Config, home: NodeId, wall: WallTime) -> bool {
         self.since.get(&home).is_some_and(|since| Hlc::of_wall(wall).since(*since) >= config.hint_age_max)
     }
 
-    /// Something more is kept. Adds what has to be made durable with it.
+    /// Charges `bytes` to a backlog, and appends the steps that persist the change.
     pub(super) fn take(&mut self, of: Lacking, bytes: usize, wall: WallTime, steps: &mut Vec<Step>) {
         self.count(of, bytes);
         steps.push(Step::Fact(Box::new(self.taken(of))));
@@ -81,17 +81,18 @@ impl Room {
         Fact::HintBytes { of, bytes: self.of.get(&of).map_or(0, |bytes| *bytes as u64) }
     }
 
-    /// So much of what was kept is there now. The disk hears of it with the next note.
+    /// Releases the quota of delivered hints. The new count is persisted with the next hint.
     pub(super) fn give_back(&mut self, of: Lacking, bytes: usize) {
         let Some(held) = self.of.get_mut(&of) else { return };
         let bytes = bytes.min(*held);
         *held -= bytes;
         self.all -= bytes;
-        *self.of_home.get_mut(&of.home).expect("counted with it") -= bytes;
+        *self.of_home.get_mut(&of.home).expect("a replica with a backlog has a per-replica total") -= bytes;
     }
 
-    /// Nothing of a partition is kept for a home any more; `is_last` where nothing of any other one is. Records that stay for the sake of
-    /// another home are that one's from now on. Adds what says so.
+    /// Releases a partition's whole backlog for a replica, and appends the steps that persist the change. `is_last`
+    /// means that the replica has no other backlog. Fallback records that stay for another replica are charged to
+    /// `successor`.
     pub(super) fn free(&mut self, of: Lacking, heir: Option<Lacking>, is_last: bool, steps: &mut Vec<Step>) {
         if let Some(&bytes) = self.of.get(&of) {
             steps.push(Step::Delete { row: self.taken(of).row() });

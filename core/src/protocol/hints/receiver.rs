@@ -1,14 +1,15 @@
-//! Taking what others kept for this node while it was away.
+//! Hint replay, receiver side: admission control and throttling.
 //!
-//! A house that lets in two deliveries at a time. Whoever has something offers it, and begins when he is let in; the others are
-//! called when somebody is done. So a node that has just come back serves its clients, however many have kept something for it.
+//! At most two senders are admitted at a time. A sender makes an offer and starts when it gets a grant; the others wait
+//! until one finishes. A node that has just returned can therefore serve its clients however many peers hold hints for
+//! it.
 //!
-//! After each load it rests, three times as long as that took unless it is told otherwise ([`Config::refill_share`]), and only
-//! then says that it has it: nobody brings more before. Where clients keep machine or disk busy, or those of whoever shares them,
-//! a load takes longer, and so does the rest. So nobody has to know how fast either is.
+//! After storing each batch, the node pauses before it acknowledges, and senders send no more until then. By default
+//! the pause is three times as long as the batch took ([`Config::refill_share`]). If the machine or the disk is busy, a
+//! batch takes longer and so does the pause, so the rate adapts without knowing the speed of either.
 //!
-//! State: who was let in, and until when that holds if nothing more is heard of him; who waits; and what was brought since the last
-//! rest.
+//! State: the admitted senders and when their grants expire, the waiting senders, and the records stored since the last
+//! pause.
 
 use super::region_fanout;
 use super::region_fanout::Brought;
@@ -30,17 +31,17 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// So many may bring something at a time.
+/// Maximum number of concurrent senders.
 const SENDERS_MAX: usize = 2;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Intake {
     let_in: BTreeMap<NodeId, Instant>,
     waiting: BTreeSet<NodeId>,
-    /// Records that are at the disk, and since when there have been any.
+    /// The number of records being written. `busy_since` is when it last rose from zero.
     at_disk: usize,
     since: Instant,
-    /// Those that are durable, by who has brought them and his numbers: he is answered after the rest.
+    /// The sender and sequence number of each durable record. They are acknowledged after the pause.
     taken: Vec<(NodeId, u64)>,
 }
 
@@ -50,7 +51,7 @@ impl Intake {
         self.let_in.retain(|_, until| *until > now);
         if self.let_in.len() >= SENDERS_MAX && !self.let_in.contains_key(&from) {
             self.waiting.insert(from);
-            return sometimes!(cx, "intake: somebody has to wait for his turn");
+            return sometimes!(cx, "hint receiver: sender must wait for a grant");
         }
         self.waiting.remove(&from);
         self.let_in.insert(from, now + cx.shared.config.request_timeout);
@@ -58,13 +59,13 @@ impl Intake {
         cx.send(from, Body::Hint(HintMessage::Grant { bytes }));
     }
 
-    /// Whoever was let in is still at work. False if nobody has let him in.
+    /// Extends an admitted sender's grant. Returns false if the sender has not been admitted.
     pub(super) fn is_heard(&mut self, cx: &Context<'_>, from: NodeId) -> bool {
         let until = self.let_in.get_mut(&from);
         until.map(|until| *until = cx.instant() + cx.shared.config.request_timeout).is_some()
     }
 
-    /// Something that was brought goes to the disk.
+    /// Counts a replayed record that is about to be written.
     fn storing(&mut self, cx: &Context<'_>) {
         if self.at_disk == 0 {
             self.since = cx.instant();
@@ -72,7 +73,7 @@ impl Intake {
         self.at_disk += 1;
     }
 
-    /// The disk is done with something that was brought; `taken` says by whom, if it is durable.
+    /// Handles the completed write of a replayed record. `ack` is its sender and sequence number, if it is durable.
     pub(super) fn stored(&mut self, cx: &mut Context<'_>, taken: Option<(NodeId, u64)>) {
         self.at_disk -= 1;
         self.taken.extend(taken);
@@ -81,24 +82,24 @@ impl Intake {
         }
         let share = u64::from(cx.shared.config.refill_share);
         let rest = cx.instant().since(self.since).as_micros() * (100 - share) / share;
-        // A disk that stood still has rested, and whoever brings something must not think that nobody is there.
+        // Cap the pause: a stalled disk has already been idle, and the sender must not time out.
         let rest = Duration::from_micros(rest).min(cx.shared.config.resend_interval);
         if rest == Duration::ZERO {
             return self.answer(cx);
         }
-        sometimes!(cx, "intake: there is a rest before more is brought");
+        sometimes!(cx, "hint receiver: acknowledgements are delayed to throttle replay");
         let at = cx.instant() + rest;
         cx.shared.timers.set(HintTimer::Answer, at);
     }
 
-    /// Lets those who have brought something bring more.
+    /// Sends the pending acknowledgements, which lets the senders continue.
     pub(super) fn answer(&mut self, cx: &mut Context<'_>) {
         for (to, number) in core::mem::take(&mut self.taken) {
             cx.send(to, Body::Hint(HintMessage::Taken { number }));
         }
     }
 
-    /// Somebody has brought all that he had: the next one may come.
+    /// Handles the end of a sender's replay, and admits the next waiting sender.
     pub(super) fn done(&mut self, cx: &mut Context<'_>, from: NodeId) {
         self.let_in.remove(&from);
         if let Some(next) = self.waiting.pop_first() {
@@ -107,14 +108,14 @@ impl Intake {
     }
 
     pub(super) fn invariants(&self, shared: &NodeState) {
-        assert!(self.let_in.len() <= SENDERS_MAX, "few bring something at a time");
+        assert!(self.let_in.len() <= SENDERS_MAX, "at most SENDERS_MAX senders are admitted");
         let is_answered = self.at_disk > 0 || shared.timers.is_set(HintTimer::Answer);
-        assert!(self.taken.is_empty() || is_answered, "whoever has brought something will hear of it");
+        assert!(self.taken.is_empty() || is_answered, "a pending acknowledgement needs a write in progress or a timer");
     }
 }
 
 impl Hints {
-    /// Somebody has brought what this node has missed, or a home beside it hands that on.
+    /// Handles a replayed record, sent by a hint holder or forwarded by a replica in this region.
     pub(super) fn brought(&mut self, cx: &mut Context<'_>, from: NodeId, number: u64, brought: Brought, route: Route) {
         let bytes = brought.key.bytes().len() + brought.record.encoded_bytes();
         let (from, is_let_in) = match route {
@@ -134,37 +135,39 @@ impl Hints {
         self.at_disk.insert(token, Purpose::Take { from, number, bytes });
     }
 
-    /// Whether there is room for what was not asked for: as much as those may bring who are let in. Who is passed over is brought
-    /// it later.
+    /// Returns whether there is capacity for a forwarded record, which arrives without a grant. The limit is the total
+    /// window of all admitted senders. A dropped record is replayed directly later.
     fn has_room_beside(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
         let taking = |purpose: &Purpose| if let Purpose::Take { bytes, .. } = purpose { *bytes } else { 0 };
         let waiting: usize = self.at_disk.values().map(taking).sum();
         let has_room = waiting == 0 || waiting + bytes <= SENDERS_MAX * cx.shared.config.hint_window_bytes as usize;
-        sometimes!(cx, !has_room, "intake: no room for what is handed on");
+        sometimes!(cx, !has_room, "hint receiver: forwarded record is dropped for lack of capacity");
         has_room
     }
 }
 
-/// Where it belongs: nowhere if this node is no home of the key, or knows other homes than whoever sent it.
+/// Returns the partition of a replayed record, or `None` if this node is not a replica of the key or disagrees with the
+/// sender about the replica set.
 fn fitting(cx: &mut Context<'_>, from: NodeId, brought: &Brought) -> Option<(GroupId, PartitionId)> {
     let Place { keyspace, group, partition } = cx.shared.cluster.place(&brought.key)?;
     let is_fitting = matches!(brought.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
     let replicas = cx.shared.cluster.replicas(group, partition);
     if brought.epoch < replicas.epoch {
-        // Others may need it as well, or instead: whoever copies this node's records may have passed this one already.
+        // The sender's epoch is stale. Other replicas may need the record too, or instead: a transfer from this node
+        // may already have passed this key.
         let config = cx.shared.cluster.partition_config(group, partition);
-        sometimes!(cx, "intake: the homes are others now");
+        sometimes!(cx, "hint receiver: replica set has changed since the sender's epoch");
         cx.send(from, Body::Hint(HintMessage::Moved { config }));
         return None;
     }
-    // Whoever knows more of the homes than this node does brings it again once this one knows as much.
+    // If the sender's epoch is newer, drop the record. It is replayed again after this node catches up.
     let is_fitting = is_fitting && brought.epoch == replicas.epoch && replicas.home(cx.shared.me).is_some();
     is_fitting.then_some((group, partition))
 }
 
 marks! {
-    "intake: no room for what is handed on",
-    "intake: somebody has to wait for his turn",
-    "intake: the homes are others now",
-    "intake: there is a rest before more is brought",
+    "hint receiver: forwarded record is dropped for lack of capacity",
+    "hint receiver: sender must wait for a grant",
+    "hint receiver: replica set has changed since the sender's epoch",
+    "hint receiver: acknowledgements are delayed to throttle replay",
 }

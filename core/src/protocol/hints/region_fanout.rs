@@ -1,14 +1,14 @@
-//! What all homes of another region have missed crosses the sea once.
+//! Cross-region hint replay: sends a missed write to a remote region once, and fans it out there.
 //!
-//! One parcel for the whole office, again ([`crate::relay`]): while a region is cut off, each of its homes misses the same
-//! writes. So each note says who of the same region has missed the write as well. When the region is back, one home of it is
-//! brought what it has missed and hands each record on to those beside it; the others wait meanwhile. Everybody signs for
-//! himself: the note for a home goes when that home has the record, and whoever was not reached, or had no room, keeps his own,
-//! and is brought it himself afterwards.
+//! While a region is partitioned away, all its replicas miss the same writes, so each hint lists the other replicas in
+//! that region that also missed it. When the region reconnects, the hints are replayed to one of its replicas, which
+//! forwards each record to the others, as in region relay for live writes. Their own replays wait meanwhile.
 //!
-//! So no bound changes, and nothing is lost with the home in the middle: it is never the only one who knows.
+//! Each replica acknowledges for itself, and its hint is deleted only after that. A replica that was not reached, or
+//! had no capacity, keeps its hint and gets a direct replay later. So no bound changes, and nothing is lost if the
+//! forwarding replica fails.
 //!
-//! State: what was handed on and not signed for yet. Forgetting it costs a second copy.
+//! State: the forwarded records that are not yet acknowledged. Losing it only causes a duplicate replay.
 
 use super::{Hints, Note, Purpose};
 use crate::cluster::Place;
@@ -26,18 +26,18 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// What somebody holds of a key.
+/// A record received through hint replay.
 pub(super) struct Brought {
-    /// The epoch of the key's partition, as he knows it.
+    /// The sender's epoch for the key's partition.
     pub(super) epoch: Epoch,
     pub(super) key: Key,
     pub(super) record: Record,
 }
 
-/// Of so many records it is remembered to whom they were handed on; whoever is slower than that is brought them himself.
+/// Maximum number of forwarded records tracked at once. Beyond it, records are replayed directly.
 const HANDED_ON_MAX: usize = 256;
 
-/// Records that homes were asked to hand on, by their numbers.
+/// The records that replicas were asked to forward, by sequence number.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HandedOn(BTreeMap<u64, Handed>);
 
@@ -45,13 +45,14 @@ pub(super) struct HandedOn(BTreeMap<u64, Handed>);
 struct Handed {
     place: (GroupId, PartitionId),
     note: Note,
-    /// Those who have not signed for it.
+    /// The replicas that have not acknowledged it yet.
     to: Vec<NodeId>,
-    /// So long they may be expected to.
+    /// The deadline for their acknowledgements.
     until: Instant,
 }
 
-/// Those of some homes who are in the region of one of them, if that is not ours: what its note holds.
+/// Encodes the payload of the hint for `replica`: the other `targets` in its region. Empty if that is this node's
+/// region.
 pub(super) fn beside(cx: &Context<'_>, home: NodeId, homes: &[NodeId]) -> Bytes {
     let cluster = &cx.shared.cluster;
     let region = cluster.region(home);
@@ -63,13 +64,14 @@ pub(super) fn beside(cx: &Context<'_>, home: NodeId, homes: &[NodeId]) -> Bytes 
     names.freeze()
 }
 
-/// The same, read.
+/// Decodes the node ids written by `encode_region_peers`.
 pub(super) fn named(names: &[u8]) -> Vec<NodeId> {
     names.as_chunks().0.iter().map(|name| NodeId(u32::from_be_bytes(*name))).collect()
 }
 
 impl HandedOn {
-    /// Which way a record goes to a home: on to those beside it who have missed it and are there, if there are any.
+    /// Chooses a record's route: it is forwarded to the reachable replicas in the target's region that also missed it,
+    /// if there are any.
     pub(super) fn route(
         &mut self,
         cx: &mut Context<'_>,
@@ -87,21 +89,21 @@ impl HandedOn {
         if to.is_empty() || self.0.len() >= HANDED_ON_MAX {
             return Route::Direct;
         }
-        sometimes!(cx, "neighbours: what a region has missed goes there once");
+        sometimes!(cx, "region fanout: record is replayed once for a whole region");
         let until = cx.instant() + cx.shared.config.request_timeout;
         let place = (of.group, of.partition);
         self.0.insert(number, Handed { place, note: note.clone(), to: to.clone(), until });
         Route::HandOn(to)
     }
 
-    /// A home has missed something of a key once more: what is on its way to it may be older.
+    /// Stops waiting for a replica that missed another write to `key`, because the record being forwarded may be older.
     pub(super) fn missed_again(&mut self, home: NodeId, key: &Key) {
         for handed in self.0.values_mut().filter(|handed| handed.note.key == *key) {
             handed.to.retain(|other| *other != home);
         }
     }
 
-    /// A home has signed for what another one has handed on to it.
+    /// Records a replica's acknowledgement of a forwarded record, and returns the hint to delete.
     fn signed(&mut self, home: NodeId, number: u64) -> Option<(Lacking, Note)> {
         let Handed { place: (group, partition), note, to, .. } = self.0.get_mut(&number)?;
         let signed = to.extract_if(.., |other| *other == home).next()?;
@@ -122,7 +124,8 @@ impl HandedOn {
 }
 
 impl Hints {
-    /// Whether a home gets what it has missed from one beside it, or may. A new copy needs all, and waits for nobody.
+    /// Returns whether a replica is, or may be, receiving its missed writes through another replica in its region. A
+    /// rebuilding replica needs everything, so it never waits for that.
     pub(super) fn is_served_by_another(&self, cx: &Context<'_>, home: NodeId) -> bool {
         let cluster = &cx.shared.cluster;
         let region = cluster.region(home);
@@ -130,7 +133,7 @@ impl Hints {
             return false;
         }
         let leads = |other: NodeId| {
-            // Whoever was in trouble the last time holds up nobody.
+            // A replica whose last replay failed must not hold up the others.
             let is_well = self.handoffs[&other].hands_on() && !self.refused.contains_key(&other);
             other != home && is_well && cluster.region(other) == region
         };
@@ -138,8 +141,8 @@ impl Hints {
         !is_new && (self.handed_on.is_awaited(home) || self.handoffs.keys().any(|&other| leads(other)))
     }
 
-    /// A home has durably taken what another one has handed on to it. Its room is given back with that of the partition, since
-    /// the note may have been gone before.
+    /// Handles the acknowledgement of a forwarded record by deleting its hint. The hint may already be gone, so its
+    /// quota is released only with the whole partition's.
     pub(super) fn taken_from_another(&mut self, cx: &mut Context<'_>, home: NodeId, number: u64) {
         if let Some((of, note)) = self.handed_on.signed(home, number) {
             cx.notice(HintNotice::Taken { home });
@@ -148,7 +151,7 @@ impl Hints {
     }
 }
 
-/// Hands on what this node was brought, to those who keep the key as well.
+/// Forwards a replayed record to those of `targets` that are replicas of its key.
 pub(super) fn hand_on(cx: &mut Context<'_>, from: NodeId, homes: Vec<NodeId>, number: u64, brought: &Brought) {
     let Some(Place { group, partition, .. }) = cx.shared.cluster.place(&brought.key) else { return };
     for home in homes {
@@ -161,5 +164,5 @@ pub(super) fn hand_on(cx: &mut Context<'_>, from: NodeId, homes: Vec<NodeId>, nu
 }
 
 marks! {
-    "neighbours: what a region has missed goes there once",
+    "region fanout: record is replayed once for a whole region",
 }

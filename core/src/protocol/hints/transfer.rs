@@ -1,4 +1,5 @@
-//! One partition of which a home has missed something, while it is gone through: what comes next, and what is settled.
+//! The state of one partition's transfer during hint replay: the scan position, the records still to send, and the
+//! hints already delivered.
 
 use super::{Note, Stands};
 use crate::io::storage_op::{Kept, Lacking};
@@ -9,58 +10,61 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What a partition is gone through for.
+/// The phase of a partition transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Pass {
-    /// All records of one kind.
+    /// Sends all records of one kind: regular data, or fallback records.
     Everything(Stands),
-    /// The keys that were noted.
+    /// Sends the records of the hinted keys.
     Notes,
 }
 
-/// What a home is brought next.
+/// A key queued for replay.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Next {
     pub(super) note: Note,
-    /// Who of the same region has missed it as well.
+    /// Other replicas in the target's region that also missed the write.
     pub(super) beside: Vec<NodeId>,
-    /// Once it was read.
+    /// The record, once it has been read.
     pub(super) record: Option<Record>,
 }
 
-/// One partition.
+/// The transfer of one partition to one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Leg {
     pub(super) of: Lacking,
     pub(super) pass: Pass,
-    /// The home keeps the partition no more.
+    /// Whether the target is no longer a replica of the partition.
     pub(super) is_void: bool,
-    /// Up to where rows were read; nothing is left once `is_read`.
+    /// The scan position. The scan is finished once `is_scan_done` is set.
     pub(super) after: Option<Bytes>,
     pub(super) is_read: bool,
-    /// Leaves of which the home holds the same, a bit for each: they are left out. Absent until it has said so.
+    /// Bitmap of the Merkle leaves that already match on the target and are skipped. `None` while its hashes are
+    /// awaited.
     pub(super) same: Option<[u64; 4]>,
-    /// What storage does for it. Another handoff to this home may have been given up while storage was at work: what ends
-    /// for that one says nothing here.
+    /// The storage operation that this transfer waits for. Completions with another token belong to an abandoned
+    /// handoff to the same replica, and are ignored.
     pub(super) waits: Option<StoreToken>,
     pub(super) next: VecDeque<Next>,
-    /// What homes beside this one have missed since the partition was begun: they are brought it themselves.
+    /// Keys that other replicas have missed since the transfer began. These are replayed to them directly instead of
+    /// being forwarded.
     pub(super) apart: BTreeSet<(NodeId, Key)>,
-    /// Notes that have done their work.
+    /// Hints that have been delivered and can be deleted.
     pub(super) settled: Vec<Note>,
-    /// Something was noted meanwhile.
+    /// Whether new hints arrived during the transfer, so that another scan is needed.
     pub(super) once_more: bool,
-    /// Something was missed meanwhile that had no room to be noted.
+    /// Whether a write was missed during the transfer that could not be hinted for lack of quota.
     pub(super) passed_over: bool,
-    /// The home may lack more than was noted, which comparing will find.
+    /// Whether the target may have missed more than the hinted keys, which anti-entropy will repair.
     pub(super) is_compared: bool,
-    /// What was kept in the place of homes is taken away, up to here.
+    /// Progress in deleting fallback records: `None` before it starts, then the key to resume after, or `Some(None)`
+    /// when done.
     pub(super) clears: Option<Option<Bytes>>,
 }
 
 impl Leg {
     pub(super) fn of(of: Lacking, kept: Kept, is_void: bool, is_compared: bool) -> Self {
-        // Whoever stood in for homes may be one of them by now: what it holds stands among the data as well.
+        // A former fallback replica may have become a regular one, so its regular data is sent as well.
         let is_all = kept.everything && !is_void && !is_compared;
         let pass = if is_all { Pass::Everything(Stands::AmongData) } else { Pass::Notes };
         Self {

@@ -1,35 +1,37 @@
-//! Who is who: a node counts only while its peers know it as the one it says it is.
+//! Node identity and fencing: a node counts toward quorums only after its peers have confirmed its identity and its
+//! disk.
 //!
-//! A copied disk names the node that it was copied from, so names prove nothing. Every boot introduces itself to every
-//! member, and members remember whom they have dealt with: which life (incarnation) of a node, which boot of it, and how
-//! much of its log it had called durable. A node that comes back without its disk, with an old copy of it, or twice at once
-//! is recognised and stays out: its answers could deny writes that it had acknowledged.
+//! A copied disk carries the name of the node it was copied from, so names prove nothing. On every boot a node
+//! introduces itself to every member. Members remember each peer's incarnation, its boot, and the log position that it
+//! has advertised as durable. A node that returns without its disk, with an old copy of it, or as two processes at once
+//! is detected and fenced, because its replies could omit writes that it had acknowledged.
 //!
-//! Founding: a new node draws its life, makes it durable, and counts for nothing until *every* member has durably
-//! remembered it. From then on a second founding of the same member (its disk was wiped and somebody started it as
-//! new) is refused by each of them.
+//! Bootstrap: a new node generates an incarnation and makes it durable. It does not serve until *every* member has
+//! durably recorded that incarnation. From then on, each of them rejects a second bootstrap of the same member, for
+//! example after its disk was wiped.
 //!
-//! A node with an empty disk that founds nothing draws a life as well, and asks every member to be let in with it. Until a
-//! committed change says so it counts for nothing ("joining"); then it is a member like any other, and whatever life the
-//! members knew of it before is over. No life is let in twice.
+//! Joining: a node with an empty disk that is not bootstrapping also generates an incarnation, and sends a join request
+//! to every member. It does not serve until a committed configuration change admits it. That change supersedes any
+//! earlier incarnation of the node. No incarnation is admitted twice.
 //!
-//! Every later boot counts once it is known: a majority of the members, itself included, must have said that they know of
-//! nothing that it has lost, and so must everybody else who can be reached and answers soon. An old copy of a disk remembers
-//! neither what its owner had acknowledged since nor which names it had given to writes, and one member that ran meanwhile is
-//! enough to refuse it before it says a word. Refused, or without an identity, a node is *blank*: it answers no phase and says
-//! why.
+//! Restart: a later boot serves once a majority of the members, including itself, have confirmed that they know of no
+//! data that it has lost. Every other reachable member that replies promptly must confirm too. An old copy of a disk
+//! has forgotten both the writes it acknowledged and the dots it assigned, and one member that ran in the meantime is
+//! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
+//! no replica requests and reports the reason.
 //!
-//! Where this ends: what a peer has called durable is remembered in memory only, so an old copy of a disk is recognised as
-//! long as one member has run since the copy's owner last spoke. A copy taken in the same boot, put back while the whole
-//! cluster is without power, passes for what it was. Whoever restores a node has to take the identity out of the copy.
+//! Limit: advertised durable positions are kept only in memory, so an old copy of a disk is detected only if some
+//! member has been running since the disk's owner last sent a message. A copy taken during the same boot and restored
+//! while the whole cluster is down goes undetected. An operator who restores a node must remove the identity from the
+//! copy.
 //!
-//! | file | what it knows |
+//! | file | contents |
 //! |---|---|
-//! | mod | how far this node has come with its life, and who knows it |
-//! | peers | whom it takes its peers for: which boots it hears, and which it refuses |
+//! | mod | this node's status, and which peers have accepted it |
+//! | peers | which boots of its peers this node accepts or rejects |
 //!
-//! State: our own standing; which boots of our peers we accept (volatile: a restart asks again); what we remember of
-//! them (durable); how much they had called durable (volatile); who has accepted this boot of ours.
+//! State: this node's status; the accepted boot of each peer (volatile: a restart asks again); each peer's recorded
+//! identity (durable); each peer's advertised durable position (volatile); and the peers that have accepted this boot.
 
 mod peers;
 
@@ -48,28 +50,28 @@ use alloc::vec::Vec;
 use peers::PeerLog;
 use serde::{Deserialize, Serialize};
 
-/// What a node may do.
+/// A node's identity status, which determines whether it may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// Its boot counter is not durable yet: it says nothing.
+    /// The boot counter is not durable yet. The node sends nothing.
     Starting,
-    /// Its life is durable, but not all members have remembered it: it counts for nothing.
+    /// Bootstrapping: the incarnation is durable, but not all members have recorded it. Not serving yet.
     Founding,
-    /// Its life is durable, and it asks to be let in with it: it counts for nothing.
+    /// The incarnation is durable, and the node is requesting admission. Not serving yet.
     Joining,
-    /// It has started again, and its peers have not said yet that it has lost nothing: it counts for nothing.
+    /// Restarted, and waiting for peers to confirm that it has lost no data. Not serving yet.
     Returning,
-    /// It counts.
+    /// Serves requests and counts toward quorums.
     Member,
-    /// It stays out.
+    /// Fenced: serves no requests.
     Blank(BlankReason),
 }
 
-/// The wait between introductions doubles this often: from a quarter of a second to 8 s by default.
+/// Maximum number of times the introduction interval doubles: from 250 ms to 8 s by default.
 const ROUNDS_DOUBLED_MAX: u32 = 5;
-/// And so often while a node asks to be let in: up to 1 s by default.
+/// The same limit while joining: up to 1 s by default.
 const JOINING_DOUBLED_MAX: u32 = 2;
-/// A node that is back waits so many times a request's time to be told of a change that it has heard of.
+/// How many request timeouts a restarted node waits to receive a configuration change that a peer has reported.
 const READER_ANSWERS_WITHIN: u64 = 8;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -79,39 +81,39 @@ pub(crate) struct Identity {
     nonce: u64,
     lineage: Lineage,
     recovered: LogPosition,
-    /// Members that have accepted this boot.
+    /// The members that have accepted this boot.
     known_by: BTreeSet<NodeId>,
-    /// Who of them has read most of the changes of the cluster, and how far.
+    /// The highest epoch reported by those members, and the member that reported it.
     reader: (Epoch, NodeId),
     remembered: BTreeMap<NodeId, KnownPeer>,
-    /// By life: the next one has another disk, and a log that begins anew.
+    /// Log state per peer and incarnation. A new incarnation has a new disk and a new log.
     logs: BTreeMap<(NodeId, Incarnation), PeerLog>,
-    /// Rounds of introductions so far, up to [`ROUNDS_DOUBLED_MAX`].
+    /// The number of introduction rounds so far, capped at `MAX_BACKOFF_DOUBLINGS`.
     rounds: u32,
-    /// Until then a node that has started again waits for everybody who can be reached.
+    /// Until this time, a restarted node waits for all reachable members, not only a majority.
     patient_until: Instant,
-    /// What is being made durable, and what is done with it then.
+    /// Pending storage writes, and what each is for.
     pending: BTreeMap<StoreToken, Purpose>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Purpose {
-    /// Our identity and boot: then we may speak.
+    /// This node's identity and boot counter. Once they are durable, it may send messages.
     Start,
-    /// We are a member for good: then we count.
+    /// This node's full membership. Once it is durable, the node serves.
     Complete,
-    /// A peer's life: then it may know that we know it.
+    /// A peer's incarnation and boot. Once they are durable, the peer is accepted.
     Remember { peer: NodeId, known: KnownPeer, lineage: u64 },
-    /// That nobody knows of anything that this disk has lost: then we count.
+    /// The confirmation that this disk has lost no data. Once it is durable, the node serves.
     Return,
-    /// The same on an operator's order, without a majority: then this node becomes the only voter.
+    /// Like `Return`, but forced by an operator without a majority. This node then becomes the only voter.
     ForcedReturn(Voter),
 }
 
 impl Identity {
-    /// A node as its durable state left it.
+    /// Restores the identity from durable state.
     pub(crate) fn recover(durable: &DurableState, recovered: LogPosition) -> Self {
-        let stage = durable.identity.as_ref().expect("a node with a life").stage;
+        let stage = durable.identity.as_ref().expect("a recovered node has an identity record").stage;
         Self {
             standing: Standing::Starting,
             stage,
@@ -128,7 +130,7 @@ impl Identity {
         }
     }
 
-    /// Whether an input may change who we are, whom we accept, or who knows us.
+    /// Returns whether an input can change this node's status, the peers it accepts, or the peers that accept it.
     pub(crate) fn is_concerned_by(input: &Input) -> bool {
         match input {
             Input::Message { message, .. } => matches!(message.body, Body::Identity(_)),
@@ -148,7 +150,8 @@ impl Identity {
         self.standing
     }
 
-    /// A new boot begins: nothing is said before its counter, and for a new life the identity, are durable.
+    /// Starts a new boot. The node sends nothing until the boot counter, and for a new incarnation the identity, are
+    /// durable.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         let random = cx.draw();
         self.nonce = cx.lease_guard.boot_nonce(random, &cx.shared.config);
@@ -157,8 +160,8 @@ impl Identity {
         }
         let boot = cx.shared.sender.boot;
         let unfinished = self.stage != IdentityStage::Member;
-        sometimes!(cx, unfinished && self.is_started_again(cx), "identity: a founding goes on after a restart");
-        // Both or none: a boot that is counted for a life which is not on the disk would be another life's.
+        sometimes!(cx, unfinished && self.is_started_again(cx), "identity: bootstrap or join resumes after a restart");
+        // Persist both atomically: a boot counter without its identity would be attributed to another incarnation.
         let identity = unfinished.then(|| Fact::Identity(self.record(cx, self.stage)));
         let token = cx
             .persist_all(Owner::Identity, identity.into_iter().chain([Fact::Boot(boot), Fact::Lineage(self.lineage)]));
@@ -177,16 +180,16 @@ impl Identity {
         token: StoreToken,
         outcome: StoreOutcome,
     ) -> Option<Voter> {
-        let purpose = self.pending.remove(&token).expect("storage ends what was asked for, once");
+        let purpose = self.pending.remove(&token).expect("each storage operation completes exactly once");
         let forced = if let Purpose::ForcedReturn(voter) = purpose { Some(voter) } else { None };
         self.on_outcome(cx, purpose, is_durable(&outcome));
         forced.filter(|_| self.standing == Standing::Member)
     }
 
     fn on_outcome(&mut self, cx: &mut Context<'_>, purpose: Purpose, durable: bool) {
-        sometimes!(cx, !durable, "identity: could not be made durable");
+        sometimes!(cx, !durable, "identity: write fails to become durable");
         match purpose {
-            // The disk is full before we have begun. Try again when we introduce ourselves.
+            // The disk is full. Retry when the introduction timer fires.
             Purpose::Start | Purpose::Complete | Purpose::Return | Purpose::ForcedReturn(_) if !durable => {
                 self.introduce_later(cx)
             }
@@ -199,13 +202,13 @@ impl Identity {
                 if let Some(reason) = self.why_over(cx) {
                     return self.become_blank(cx, reason);
                 }
-                // Whoever is connected answers at once.
+                // Connected peers reply immediately, so one interval is enough.
                 self.patient_until = cx.instant() + cx.shared.config.introduce_interval;
                 let epoch = cx.shared.cluster.epoch();
                 cx.notice(ConfigurationNotice::Configured { epoch });
                 self.speak(cx);
             }
-            // Refused meanwhile, perhaps.
+            // The node may have been fenced while the write was pending.
             Purpose::Return | Purpose::ForcedReturn(_) if self.standing != Standing::Returning => {}
             Purpose::Return | Purpose::ForcedReturn(_) => {
                 self.standing = Standing::Member;
@@ -218,14 +221,14 @@ impl Identity {
                     return;
                 }
                 if asked && self.is_started_again(cx) {
-                    sometimes!(cx, "identity: a node that was let in before its last start is looked at first");
+                    sometimes!(cx, "identity: node admitted before its last restart waits for confirmation");
                     self.standing = Standing::Returning;
                     return self.speak(cx);
                 }
                 self.standing = Standing::Member;
                 cx.notice(IdentityNotice::Ready);
                 if asked {
-                    sometimes!(cx, "identity: a node that asked was let in");
+                    sometimes!(cx, "identity: joining node is admitted");
                     self.rounds = 0;
                     self.introduce(cx);
                 }
@@ -234,12 +237,12 @@ impl Identity {
                 self.log_of(peer, known.incarnation).disk = Some(lineage);
                 self.accept(cx, peer, known);
             }
-            // It counts once it is remembered; it will introduce itself again.
+            // A peer is accepted only once it is recorded durably. It will repeat its introduction.
             Purpose::Remember { .. } => {}
         }
     }
 
-    /// Says what there is to say in our standing: who we are, or that we want to be let in.
+    /// Sends introductions or join requests, depending on the status, and advances the status if possible.
     fn speak(&mut self, cx: &mut Context<'_>) {
         match self.standing {
             Standing::Founding | Standing::Member => {
@@ -258,7 +261,7 @@ impl Identity {
         }
     }
 
-    /// Asks every member to be let in, and does so again later.
+    /// Sends a join request to every member, and schedules a retry.
     fn ask_in(&mut self, cx: &mut Context<'_>) {
         let members: Vec<_> = self.peers(cx).collect();
         for peer in members {
@@ -269,21 +272,21 @@ impl Identity {
         self.rounds = (self.rounds + 1).min(ROUNDS_DOUBLED_MAX);
     }
 
-    /// Every member but ourselves.
+    /// Returns every member except this node.
     fn peers<'a>(&self, cx: &'a Context<'_>) -> impl Iterator<Item = NodeId> + 'a {
         let me = cx.shared.me;
         cx.shared.cluster.members().map(|member| member.id).filter(move |id| *id != me)
     }
 
-    /// Tells every member that has not accepted this boot who we are, and does so again later.
+    /// Sends an introduction to every member that has not accepted this boot, and schedules a retry.
     fn introduce(&mut self, cx: &mut Context<'_>) {
         let strangers: Vec<_> = self.peers(cx).filter(|id| !self.known_by.contains(id)).collect();
         if strangers.is_empty() {
-            return sometimes!(cx, "identity: nobody is left to be told");
+            return sometimes!(cx, "identity: all members have already accepted this boot");
         }
-        sometimes!(cx, self.rounds > 0, "identity: an introduction is repeated");
+        sometimes!(cx, self.rounds > 0, "identity: introduction is repeated");
         let is_rarest = self.rounds == ROUNDS_DOUBLED_MAX;
-        sometimes!(cx, is_rarest, "identity: introductions have become as rare as they get");
+        sometimes!(cx, is_rarest, "identity: introduction backoff reaches its maximum");
         for peer in strangers {
             self.introduce_to(cx, peer);
         }
@@ -291,7 +294,7 @@ impl Identity {
         self.rounds = (self.rounds + 1).min(ROUNDS_DOUBLED_MAX);
     }
 
-    /// A node that has started again counts once nobody knows of anything that it has lost.
+    /// Lets a restarted node start serving once enough peers have confirmed that it has lost no data.
     fn complete_return(&mut self, cx: &mut Context<'_>) {
         let is_majority = 2 * (self.known_by.len() + 1) > cx.shared.cluster.members_len();
         let have_all_spoken =
@@ -301,13 +304,14 @@ impl Identity {
             return;
         }
         if self.behind(cx).is_some() {
-            // A majority of the members that there were once need not be one of those of now.
+            // A majority of an outdated member list need not be a majority of the current one.
             self.introduce_later(cx);
-            return sometimes!(cx, "identity: a node that is back does not know yet who the members are");
+            return sometimes!(cx, "identity: restarted node has an outdated member list");
         }
         if have_all_spoken || cx.instant() >= self.patient_until {
-            sometimes!(cx, !have_all_spoken, "identity: a node that is back waits no longer for the last ones");
-            // Before it counts: what it tells its peers from then on is more than the next boot may be judged by otherwise.
+            sometimes!(cx, !have_all_spoken, "identity: restarted node stops waiting for the remaining peers");
+            // Persist this before serving: the node will then advertise newer log positions, so its next boot must
+            // start a new lineage to be compared with them.
             let lineage = Lineage { has_counted: true, ..self.lineage };
             let token = cx.persist(Owner::Identity, Fact::Lineage(lineage));
             self.pending.insert(token, Purpose::Return);
@@ -315,7 +319,7 @@ impl Identity {
     }
 
     /// Forced recovery: a restarted node serves without the majority that would confirm that its disk is current. That
-    /// majority is gone, and the operator accepts the loss. A node that a peer has refused stays fenced.
+    /// majority is gone, and the operator accepts the loss. A node that a peer has rejected stays fenced.
     pub(crate) fn force_return(&mut self, cx: &mut Context<'_>, voter: Voter) {
         let is_this_node = cx.shared.cluster.as_voter(cx.shared.me) == Some(voter);
         let is_pending = |purpose: &Purpose| matches!(purpose, Purpose::Return | Purpose::ForcedReturn(_));
@@ -325,9 +329,12 @@ impl Identity {
         }
     }
 
-    /// Whom a node that is back has to ask what has changed meanwhile, before it counts. Not for ever: whoever spoke of a change
-    /// may be gone, and without this node's vote the others may never find out what it was. Where nobody counts, nobody finds out
-    /// who is gone either: so a member that is taken to be there has some requests' time to tell, and no longer.
+    /// Returns the peer from which a restarted node must fetch configuration changes before it serves, and that peer's
+    /// epoch.
+    ///
+    /// The wait is bounded: the peer may be gone, and without this node's vote the others may never commit the change.
+    /// While no node is serving, none is detected as down either, so even a peer that appears reachable gets only a few
+    /// request timeouts.
     pub(crate) fn behind(&self, cx: &Context<'_>) -> Option<(NodeId, Epoch)> {
         let (epoch, reader) = self.reader;
         let is_behind = self.standing == Standing::Returning && epoch > cx.shared.cluster.epoch();
@@ -337,12 +344,13 @@ impl Identity {
         (is_behind && can_tell).then_some((reader, epoch))
     }
 
-    /// Waits twice as long each round: a member that is down for a week is not asked four times a second.
+    /// Schedules the next round with exponential backoff, so that a member that is down for a week is not contacted
+    /// four times a second.
     fn introduce_later(&self, cx: &mut Context<'_>) {
         if !cx.shared.timers.is_set(IdentityTimer::Introduce) {
             let rounds = match self.standing {
                 Standing::Returning => 0,
-                // Its operator may be waiting until it hears that it was let in.
+                // Keep the backoff short, because an operator may be waiting for the admission.
                 Standing::Joining => self.rounds.min(JOINING_DOUBLED_MAX),
                 _ => self.rounds,
             };
@@ -359,7 +367,7 @@ impl Identity {
         cx.send(peer, Body::Identity(introduce));
     }
 
-    /// There is a way to a peer again: whoever waits to be known need not wait for the next round.
+    /// Handles a reconnected peer: a node that is waiting for acceptance introduces itself at once.
     pub(crate) fn on_peer_back(&self, cx: &mut Context<'_>, peer: NodeId) {
         let waits = matches!(self.standing, Standing::Founding | Standing::Returning);
         if waits && !self.known_by.contains(&peer) && cx.shared.cluster.names(peer) {
@@ -373,7 +381,7 @@ impl Identity {
                 sometimes!(
                     cx,
                     cx.shared.stores_issued > cx.shared.config.counters_from,
-                    "identity: a boot is tried once more"
+                    "identity: start is retried after a failed write"
                 );
                 self.start(cx);
             }
@@ -388,7 +396,7 @@ impl Identity {
         }
     }
 
-    /// Members came, came back in a new life, or left.
+    /// Handles members that joined, rejoined with a new incarnation, or left.
     pub(crate) fn on_members_changed(&mut self, cx: &mut Context<'_>, members: &[NodeId]) {
         for &member in members {
             if member == cx.shared.me {
@@ -401,7 +409,7 @@ impl Identity {
             let (accepted, cluster) = (cx.shared.accepted.get(&member), &cx.shared.cluster);
             let is_over = |&(incarnation, _): &(Incarnation, Boot)| !is_current(cluster, member, incarnation);
             if !cluster.names(member) || accepted.is_some_and(is_over) {
-                sometimes!(cx, "identity: a life of a peer is over");
+                sometimes!(cx, "identity: peer's incarnation is removed or replaced");
                 cx.shared.accepted.remove(&member);
                 self.known_by.remove(&member);
             }
@@ -410,7 +418,7 @@ impl Identity {
         }
     }
 
-    /// Whether a change has let us in; then we are a member once that is durable.
+    /// Persists full membership if a committed change has admitted this incarnation.
     fn complete_joining(&mut self, cx: &mut Context<'_>) {
         let is_in = is_let_in(&cx.shared.cluster, cx.shared.me, cx.shared.sender.incarnation);
         if self.standing == Standing::Joining && is_in && !self.is_completing() {
@@ -418,7 +426,7 @@ impl Identity {
         }
     }
 
-    /// Whether this is not the first boot of this life.
+    /// Returns whether this is not the first boot of this incarnation.
     fn is_started_again(&self, cx: &Context<'_>) -> bool {
         cx.shared.sender.boot > Boot(cx.shared.config.counters_from + 1)
     }
@@ -428,8 +436,8 @@ impl Identity {
     }
 
     fn complete(&mut self, cx: &mut Context<'_>) {
-        // A founder was looked at by everybody, and a new life has nothing to lose yet. One that was let in may have counted
-        // before this start, and stand on an older copy.
+        // A bootstrapping node was confirmed by every member, and a first boot has nothing to lose. But an admitted
+        // node may have served before this restart, and may now run on an older copy of its disk.
         let has_counted = self.stage == IdentityStage::Founding || !self.is_started_again(cx);
         let lineage = Lineage { has_counted, ..self.lineage };
         let facts = [Fact::Identity(self.record(cx, IdentityStage::Member)), Fact::Lineage(lineage)];
@@ -437,34 +445,35 @@ impl Identity {
         self.pending.insert(token, Purpose::Complete);
     }
 
-    /// Members that have not remembered this founding yet; nobody once this node is a member.
+    /// Returns the members that have not yet recorded this node's bootstrap. Empty once this node is a member.
     pub(crate) fn awaited(&self, shared: &NodeState) -> Vec<NodeId> {
         let is_founding = self.stage == IdentityStage::Founding && !matches!(self.standing, Standing::Blank(_));
         let others = shared.cluster.members().map(|member| member.id).filter(|&id| id != shared.me);
         others.filter(|id| is_founding && !self.known_by.contains(id)).collect()
     }
 
-    /// Whether clients may be served; if not, what they are told.
+    /// Returns `Ok` if clients may be served, or else the error to send them.
     pub(crate) fn admits_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
         match self.standing {
             Standing::Member => Ok(()),
             Standing::Starting | Standing::Founding | Standing::Returning => {
-                sometimes!(cx, "identity: asked by a client before it counts");
+                sometimes!(cx, "identity: client request before the node is serving");
                 Err(Unavailable::Starting)
             }
             Standing::Joining => {
-                sometimes!(cx, "identity: asked by a client before it was let in");
+                sometimes!(cx, "identity: client request before the node is admitted");
                 Err(Unavailable::Blank)
             }
             Standing::Blank(_) => {
-                sometimes!(cx, "identity: asked by a client although it was refused");
+                sometimes!(cx, "identity: client request to a fenced node");
                 Err(Unavailable::Blank)
             }
         }
     }
 
-    /// Whether the changes that were read leave this life no place: it has left, or one that came after it, or it asks for a place that
-    /// it has had. Another one may ask to be let in.
+    /// Returns the reason to fence this incarnation, if the applied configuration has one: the node was removed, or it
+    /// is joining with an incarnation that was already replaced. A new incarnation of a removed node may still ask to
+    /// join.
     fn why_over(&self, cx: &Context<'_>) -> Option<BlankReason> {
         let (me, incarnation, cluster) = (cx.shared.me, cx.shared.sender.incarnation, &cx.shared.cluster);
         let is_its = || cluster.life(me).is_none_or(|life| life.incarnation == incarnation);
@@ -474,8 +483,8 @@ impl Identity {
         (self.asks_in() && cluster.was_replaced(me, incarnation)).then_some(BlankReason::Replaced)
     }
 
-    /// `epoch` is how far the sender has read the changes of the cluster. True if it asks to be let in and was already: it has
-    /// to hear of that.
+    /// Handles an identity message. `epoch` is the sender's applied configuration epoch. Returns true for a join
+    /// request from a node that was already admitted, which must be informed of that.
     pub(crate) fn on_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -483,7 +492,7 @@ impl Identity {
         (sender, epoch): (Sender, Epoch),
         message: IdentityMessage,
     ) -> bool {
-        assert!(from != cx.shared.me, "nobody introduces himself to himself");
+        assert!(from != cx.shared.me, "a node never sends identity messages to itself");
         let boot = cx.shared.sender.boot;
         let is_ours = |about: Boot, nonce: u64| about == boot && nonce == self.nonce;
         match message {
@@ -493,11 +502,11 @@ impl Identity {
             }
             IdentityMessage::AskIn { founding } if founding == cx.shared.fingerprint => {
                 if cx.shared.cluster.was_admitted(from, sender.incarnation) {
-                    sometimes!(cx, "identity: a node asks to be let in that was already");
+                    sometimes!(cx, "identity: join request from an already admitted node");
                     return true;
                 }
-                sometimes!(cx, "identity: a node asks to be let in");
-                // Whoever had its place before is gone, or will introduce itself again.
+                sometimes!(cx, "identity: join request is received");
+                // The previous incarnation is gone, or else it will introduce itself again.
                 if cx.shared.accepted.get(&from).is_some_and(|&(accepted, _)| accepted != sender.incarnation) {
                     cx.shared.accepted.remove(&from);
                     self.known_by.remove(&from);
@@ -505,12 +514,12 @@ impl Identity {
                 }
                 cx.notice(IdentityNotice::AsksIn { node: from, incarnation: sender.incarnation });
             }
-            // It means another cluster.
+            // The request is for a different cluster.
             IdentityMessage::AskIn { .. } => {}
             IdentityMessage::Known { boot, nonce } if is_ours(boot, nonce) => {
                 self.reader = self.reader.max((epoch, from));
                 let is_news = self.known_by.insert(from);
-                sometimes!(cx, !is_news, "identity: a peer says twice that it knows us");
+                sometimes!(cx, !is_news, "identity: duplicate acceptance from a peer");
                 self.complete_founding(cx);
                 self.complete_return(cx);
             }
@@ -518,27 +527,27 @@ impl Identity {
                 if is_ours(boot, nonce)
                     && cx.shared.cluster.life(cx.shared.me).is_some_and(|life| epoch < life.admitted) =>
             {
-                // It does not know yet who was let in.
+                // The peer has not yet applied the change that admitted this node.
             }
             IdentityMessage::Refused { boot, nonce, reason } if is_ours(boot, nonce) => {
                 self.become_blank(cx, BlankReason::Refused { by: from, reason });
             }
             IdentityMessage::Stranger { boot: about } if about == boot => {
                 let knew_us = self.known_by.remove(&from);
-                sometimes!(cx, knew_us, "identity: a peer that knew us has forgotten us");
+                sometimes!(cx, knew_us, "identity: peer that accepted this boot has forgotten it");
                 self.introduce_to(cx, from);
                 self.introduce_later(cx);
             }
-            // About an earlier boot of ours: a late message that concerns nobody.
+            // A late message about an earlier boot needs no action.
             IdentityMessage::Known { .. } | IdentityMessage::Refused { .. } | IdentityMessage::Stranger { .. } => {
-                sometimes!(cx, "identity: word about an earlier boot");
+                sometimes!(cx, "identity: message about an earlier boot");
             }
         }
         false
     }
 
     fn complete_founding(&mut self, cx: &mut Context<'_>) {
-        // A member that was let in meanwhile has no part in it.
+        // Only bootstrap members must confirm; members admitted since then need not.
         let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
         let mut founders = cluster.founding().members().iter().map(|member| member.id);
         let everybody = founders.all(|id| id == me || !cluster.names(id) || self.known_by.contains(&id));
@@ -546,24 +555,27 @@ impl Identity {
             return;
         }
         if self.is_completing() {
-            return sometimes!(cx, "identity: the founding is being completed already");
+            return sometimes!(cx, "identity: bootstrap completion is already in progress");
         }
         self.complete(cx);
     }
 
     fn become_blank(&mut self, cx: &mut Context<'_>, reason: BlankReason) {
         if !matches!(self.standing, Standing::Blank(_)) {
-            sometimes!(cx, self.standing == Standing::Founding, "identity: refused before it was founded");
+            sometimes!(cx, self.standing == Standing::Founding, "identity: node is rejected during bootstrap");
             self.standing = Standing::Blank(reason);
             cx.shared.timers.cancel(IdentityTimer::Introduce);
             cx.notice(IdentityNotice::Blank(reason));
         }
     }
 
-    /// Looks at every peer.
+    /// Checks the invariants that need a pass over all peers.
     pub(crate) fn scan(&self, shared: &NodeState) {
         for (&peer, &(incarnation, _)) in &shared.accepted {
-            assert!(is_current(&shared.cluster, peer, incarnation), "who is heard is a member, in its present life");
+            assert!(
+                is_current(&shared.cluster, peer, incarnation),
+                "an accepted peer is a member in its current incarnation"
+            );
         }
     }
 
@@ -572,12 +584,15 @@ impl Identity {
         assert!(!shared.accepted.contains_key(&shared.me));
         let speaks = matches!(self.standing, Standing::Founding | Standing::Returning | Standing::Member);
         if speaks && self.known_by.len() + 1 < shared.cluster.members_len() {
-            assert!(shared.timers.is_set(IdentityTimer::Introduce), "whoever does not know us is told again");
+            assert!(
+                shared.timers.is_set(IdentityTimer::Introduce),
+                "introductions are retried until every member has accepted this boot"
+            );
         }
         if self.standing == Standing::Member {
             assert!(
                 self.stage == IdentityStage::Member,
-                "a node counts only when everybody knows it, or a change says so"
+                "a node serves only after bootstrap completes or a change admits it"
             );
         }
     }
@@ -587,39 +602,39 @@ fn has_left(cluster: &ClusterState, node: NodeId) -> bool {
     cluster.member_row(node).is_some_and(|row| !row.is_member())
 }
 
-/// Whether a change has admitted this life of a node, and none a later one.
+/// Returns whether a committed change has admitted this incarnation, and no later one.
 fn is_let_in(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) -> bool {
     cluster.names(node) && cluster.life(node).is_some_and(|life| life.incarnation == incarnation)
 }
 
-/// Whether a node is a member, and this the life that it is one in.
+/// Returns whether a node is a member and `incarnation` is its current one.
 fn is_current(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) -> bool {
     cluster.names(node) && cluster.life(node).is_none_or(|life| life.incarnation == incarnation)
 }
 
 marks! {
-    "identity: a boot is tried once more",
-    "identity: a founding goes on after a restart",
-    "identity: a life of a peer is over",
-    "identity: a node asks to be let in",
-    "identity: a node asks to be let in that was already",
-    "identity: a node that is back does not know yet who the members are",
-    "identity: a node that is back waits no longer for the last ones",
-    "identity: a node that asked was let in",
-    "identity: a node that was let in before its last start is looked at first",
-    "identity: a peer says twice that it knows us",
-    "identity: a peer that knew us has forgotten us",
-    "identity: an introduction is repeated",
-    "identity: asked by a client although it was refused",
-    "identity: asked by a client before it counts",
-    "identity: asked by a client before it was let in",
-    "identity: could not be made durable",
-    "identity: introductions have become as rare as they get",
-    "identity: nobody is left to be told",
-    "identity: refused before it was founded",
-    "identity: the founding is being completed already",
-    "identity: word about an earlier boot",
+    "identity: start is retried after a failed write",
+    "identity: bootstrap or join resumes after a restart",
+    "identity: peer's incarnation is removed or replaced",
+    "identity: join request is received",
+    "identity: join request from an already admitted node",
+    "identity: restarted node has an outdated member list",
+    "identity: restarted node stops waiting for the remaining peers",
+    "identity: joining node is admitted",
+    "identity: node admitted before its last restart waits for confirmation",
+    "identity: duplicate acceptance from a peer",
+    "identity: peer that accepted this boot has forgotten it",
+    "identity: introduction is repeated",
+    "identity: client request to a fenced node",
+    "identity: client request before the node is serving",
+    "identity: client request before the node is admitted",
+    "identity: write fails to become durable",
+    "identity: introduction backoff reaches its maximum",
+    "identity: all members have already accepted this boot",
+    "identity: node is rejected during bootstrap",
+    "identity: bootstrap completion is already in progress",
+    "identity: message about an earlier boot",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] = &[&MARKS, &peers::MARKS];

@@ -1,4 +1,4 @@
-//! Whom this node takes its peers for: which boot of each it hears, and which it refuses.
+//! Peer validation: decides which boot of each peer this node accepts messages from, and which it rejects.
 
 use super::{Identity, Purpose, Standing, has_left, is_current};
 use crate::io::effect::IdentityNotice;
@@ -10,21 +10,22 @@ use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Owner};
 use alloc::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
-/// So many refused boots of each peer are remembered.
+/// Maximum number of rejected disk lineages remembered per peer.
 const REFUSED_MAX: usize = 8;
-/// Each introduction of a new boot is made durable and answered, until so many wait for the disk. A peer sends one for each word
-/// that we refuse meanwhile: behind a disk that stands still they would pile up without end.
+/// Number of pending writes above which repeated introductions are dropped. Below it, each introduction of a new boot
+/// is persisted and answered. A peer sends one for every message rejected meanwhile, so with a stalled disk they would
+/// pile up without bound.
 const REMEMBERING_MAX: usize = 256;
 
-/// What this process has seen of the log of one life of a peer.
+/// This process's view of the log of one incarnation of a peer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PeerLog {
-    /// The most of it that the peer has called durable.
+    /// The highest position that the peer has advertised as durable.
     heard: LogPosition,
-    /// The disk on which it was accepted last.
+    /// The lineage of the disk with which the peer was last accepted.
     pub(super) disk: Option<u64>,
-    /// Those on which it was refused, the latest last. Such a disk grows with every start, and so does its count of boots, but
-    /// what it has lost stays lost.
+    /// Rejected disk lineages, latest last. Such a disk's log and boot counter grow with every restart, but its lost
+    /// data stays lost.
     refused: VecDeque<u64>,
 }
 
@@ -43,18 +44,20 @@ impl Identity {
         self.logs.entry((peer, life)).or_default()
     }
 
-    /// Whether a message comes from somebody who has left, and does not know it yet.
+    /// Returns whether a message comes from a removed member that has not yet learned of its removal.
     pub(crate) fn has_left(&self, cx: &Context<'_>, from: NodeId, message: &Message) -> bool {
         let asks_in = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
         let is_behind = message.epoch < cx.shared.cluster.epoch();
         self.standing == Standing::Member && has_left(&cx.shared.cluster, from) && is_behind && !asks_in
     }
 
-    /// Whether a message may be heard: only from a member, only by a node that counts, and only from a boot that was
-    /// accepted. What is about identity itself is heard before that.
+    /// Returns whether a message may be processed. Ordinary messages require that this node is serving and that the
+    /// sender is a member whose boot was accepted. Identity, membership and configuration messages are admitted
+    /// earlier.
     pub(crate) fn admits(&mut self, cx: &mut Context<'_>, from: NodeId, message: &Message) -> bool {
-        // Nearly everything comes from a boot that was accepted, and only members are. How far its log has come is
-        // remembered whether or not this node counts already; but not of one that does not, which says who it is and no more.
+        // Fast path: nearly all messages come from an accepted boot, and only members are accepted. The sender's log
+        // position is recorded even if this node is not serving yet. Identity messages are excluded: a sender that is
+        // not serving advertises no position.
         let about_identity = matches!(message.body, Body::Identity(_));
         let is_known = !about_identity && self.knows(cx, from, message);
         if is_known && self.standing == Standing::Member {
@@ -65,14 +68,15 @@ impl Identity {
         if from == cx.shared.me || !(cx.shared.cluster.names(from) || asks_in) {
             return false;
         }
-        // Who is there may be asked before anybody knows who it is: after all have restarted nobody does.
+        // Failure detection must work before identities are confirmed, because after a full cluster restart none are.
         if matches!(message.body, Body::Membership(_)) {
             let is_there = matches!(self.standing, Standing::Founding | Standing::Returning | Standing::Member);
             let is_heard = is_there && is_current(&cx.shared.cluster, from, message.sender.incarnation);
             if is_heard {
                 cx.observe(from, message.clock);
             }
-            // Whoever was known to an earlier boot may take that for ours, and have nothing else to say for ever.
+            // A peer that our previous boot accepted may assume that this boot has too, and may never send anything but
+            // pings. Ask it to introduce itself.
             let asks = matches!(message.body, Body::Membership(MembershipMessage::Ping { .. }));
             if is_heard && asks && self.standing == Standing::Member {
                 cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
@@ -81,55 +85,59 @@ impl Identity {
         }
         match self.standing {
             Standing::Starting => {
-                sometimes!(cx, "identity: spoken to before its boot is durable");
+                sometimes!(cx, "identity: message before the boot is durable");
                 false
             }
             Standing::Blank(_) => {
-                sometimes!(cx, "identity: spoken to although it was refused");
+                sometimes!(cx, "identity: message to a fenced node");
                 false
             }
-            // What was decided is the same whoever tells it. That this node was let in is among it, and who has to know it if it is
-            // back; and for a member that is behind, that the stranger was: it may be that all others have come back in a new life.
+            // Committed entries are the same from any sender. They tell a joining node that it was admitted, a
+            // restarted node which members must confirm it, and a lagging member that an unknown sender was admitted;
+            // all its peers may have new incarnations.
             Standing::Founding | Standing::Joining | Standing::Returning | Standing::Member
                 if tells_of_changes(&message.body) =>
             {
                 cx.observe(from, message.clock);
                 true
             }
-            // After all have restarted nobody counts who could tell it, and whoever is not told counts by the members of old.
+            // After a full cluster restart no node is serving, so restarted nodes must answer fetches. Otherwise a
+            // lagging node would compute its majority from an outdated member list.
             Standing::Returning if matches!(message.body, Body::ConfigLog(ConfigLogMessage::Fetch { .. })) => {
                 cx.observe(from, message.clock);
                 true
             }
             Standing::Joining => {
-                sometimes!(cx, "identity: spoken to before it was let in");
+                sometimes!(cx, "identity: message before the node is admitted");
                 false
             }
             Standing::Founding | Standing::Returning | Standing::Member if about_identity => true,
             Standing::Returning => {
-                sometimes!(cx, "identity: data before peers have looked at a node that is back");
+                sometimes!(cx, "identity: data message before a restart is confirmed");
                 false
             }
             Standing::Founding => {
-                sometimes!(cx, "identity: data before the founding is complete");
+                sometimes!(cx, "identity: data message before bootstrap is complete");
                 false
             }
             Standing::Member => {
-                sometimes!(cx, "identity: a stranger spoke");
+                sometimes!(cx, "identity: message from a boot that was not accepted");
                 cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
                 false
             }
         }
     }
 
-    /// Most members are said to be gone, and that may not have been noticed yet: whoever is there has to introduce itself again.
+    /// Drops all accepted boots and asks those peers to introduce themselves again. Used when most members are declared
+    /// lost, which may not have been detected yet.
     pub(crate) fn doubt_peers(cx: &mut Context<'_>) {
         for (peer, (_, boot)) in core::mem::take(&mut cx.shared.accepted) {
             cx.send(peer, Body::Identity(IdentityMessage::Stranger { boot }));
         }
     }
 
-    /// Whether a boot is accepted. One that was, and is heard no more, has still acknowledged what it says is durable.
+    /// Returns whether the sender's boot is accepted, and records its durable position. The position of a recorded boot
+    /// that is no longer accepted still counts, because that boot acknowledged those writes.
     fn knows(&mut self, cx: &Context<'_>, from: NodeId, Message { sender, .. }: &Message) -> bool {
         let boot = (sender.incarnation, sender.boot);
         let is_accepted = cx.shared.accepted.get(&from) == Some(&boot);
@@ -149,33 +157,33 @@ impl Identity {
         founding: u64,
     ) {
         let remembered = self.remembered.get(&from).copied();
-        // A late copy of an earlier boot's introduction, or an old disk that came back. The first must not harm the boot
-        // that is alive; the second learns of it, because the answer names the boot that it is about.
+        // This is either a delayed introduction from an earlier boot or an old disk that has returned. The rejection
+        // names the boot it refers to, so it fences the old disk but cannot harm the live boot.
         let is_earlier = |known: KnownPeer| known.incarnation == introduced.incarnation && introduced.boot < known.boot;
-        sometimes!(cx, remembered.is_some_and(is_earlier), "identity: introduction of an earlier boot");
+        sometimes!(cx, remembered.is_some_and(is_earlier), "identity: introduction from an earlier boot");
         match self.judge(cx, from, introduced, disk, founding) {
             Ok(()) if remembered == Some(introduced) => {
-                sometimes!(cx, "identity: a known boot introduces itself again");
+                sometimes!(cx, "identity: recorded boot introduces itself again");
                 self.accept(cx, from, introduced);
                 self.log_of(from, introduced.incarnation).disk = Some(disk.1);
             }
             Ok(())
                 if self.pending.len() >= REMEMBERING_MAX && self.under_way(from).any(|known| known == introduced) => {}
             Ok(()) => {
-                sometimes!(cx, remembered.is_some(), "identity: a known peer has restarted");
+                sometimes!(cx, remembered.is_some(), "identity: recorded peer has restarted");
                 let token = cx.persist(Owner::Identity, Fact::Peer { peer: from, known: introduced });
                 self.pending.insert(token, Purpose::Remember { peer: from, known: introduced, lineage: disk.1 });
             }
-            // It may have been let in by a change that was not read here yet: it will come again.
+            // It may have been admitted by a change that this node has not applied yet. It will retry.
             Err(IdentityRefusal::OtherIncarnation { .. }) if epoch > cx.shared.cluster.epoch() => {
-                sometimes!(cx, "identity: an unknown life of somebody who has read more");
+                sometimes!(cx, "identity: unknown incarnation from a peer with a newer epoch");
             }
             Err(reason) => {
                 let founded_again = matches!(reason, IdentityRefusal::OtherIncarnation { .. });
-                sometimes!(cx, founded_again, "identity: a member was founded a second time");
-                sometimes!(cx, reason == IdentityRefusal::SeenTwice, "identity: a boot was seen before");
+                sometimes!(cx, founded_again, "identity: member is bootstrapped a second time");
+                sometimes!(cx, reason == IdentityRefusal::SeenTwice, "identity: boot number is reused");
                 let has_less = matches!(reason, IdentityRefusal::StateLost { .. });
-                sometimes!(cx, has_less, "identity: a peer came back with less");
+                sometimes!(cx, has_less, "identity: peer returns with lost data");
                 let life = introduced.incarnation;
                 if has_less || reason == IdentityRefusal::SeenTwice && self.is_other_disk(from, life, disk.1) {
                     self.log_of(from, life).refuse(disk.1);
@@ -187,7 +195,7 @@ impl Identity {
         }
     }
 
-    /// The boots of a peer that are on their way to the disk.
+    /// Returns the boots of a peer that are being persisted.
     fn under_way(&self, of: NodeId) -> impl Iterator<Item = KnownPeer> {
         self.pending.values().filter_map(move |purpose| match purpose {
             Purpose::Remember { peer, known, .. } if *peer == of => Some(*known),
@@ -199,7 +207,8 @@ impl Identity {
         })
     }
 
-    /// Whether a peer is known to stand on another disk: a late word of an earlier boot comes from the same.
+    /// Returns whether the peer is known to run on a disk other than `lineage`. A delayed message from an earlier boot
+    /// has the same lineage.
     fn is_other_disk(&self, peer: NodeId, life: Incarnation, lineage: u64) -> bool {
         let under_way = |purpose: &Purpose| match purpose {
             Purpose::Remember { peer: other, lineage: of, .. } => (*other, *of) == (peer, lineage),
@@ -220,9 +229,9 @@ impl Identity {
         if founding != cx.shared.fingerprint {
             return Err(IdentityRefusal::OtherFounding);
         }
-        // What is on its way to the disk was judged already; a second life must not slip in beside it.
+        // Include boots that are still being persisted, so that a second incarnation cannot be accepted alongside them.
         let lives = self.under_way(from).chain(self.remembered.get(&from).copied());
-        // A life that a change has admitted ends every other one, also those that we remember.
+        // An incarnation admitted by a committed change supersedes all others, including recorded ones.
         let admitted = cx.shared.cluster.life(from).map(|life| life.incarnation);
         if let Some(known) = admitted.filter(|admitted| *admitted != introduced.incarnation) {
             return Err(IdentityRefusal::OtherIncarnation { known });
@@ -250,12 +259,12 @@ impl Identity {
         let later =
             |remembered: &KnownPeer| remembered.incarnation == known.incarnation && remembered.boot > known.boot;
         if self.remembered.get(&peer).is_some_and(later) {
-            // A later boot was accepted while this one was on its way to the disk.
+            // A later boot was accepted while this one was being persisted.
             return;
         }
         let KnownPeer { incarnation, boot, nonce } = known;
         if !is_current(&cx.shared.cluster, peer, incarnation) {
-            // A change has ended that life while it was on its way to the disk.
+            // A configuration change superseded this incarnation while it was being persisted.
             return;
         }
         self.remembered.insert(peer, known);
@@ -266,12 +275,12 @@ impl Identity {
             return;
         }
         if before.is_some() {
-            // It has restarted, and so it has forgotten that it knew us.
-            sometimes!(cx, "identity: a peer that was accepted has restarted");
+            // The peer has restarted, so it has forgotten that it accepted this node.
+            sometimes!(cx, "identity: accepted peer has restarted");
             self.known_by.remove(&peer);
         }
         if !self.known_by.contains(&peer) {
-            // One message now saves a round trip when we first have something to say.
+            // Introducing this node now saves a round trip on its first request.
             self.introduce_to(cx, peer);
             self.introduce_later(cx);
         }
@@ -283,18 +292,18 @@ fn tells_of_changes(body: &Body) -> bool {
 }
 
 marks! {
-    "identity: a boot was seen before",
-    "identity: a known boot introduces itself again",
-    "identity: a known peer has restarted",
-    "identity: a member was founded a second time",
-    "identity: a peer came back with less",
-    "identity: a peer that was accepted has restarted",
-    "identity: a stranger spoke",
-    "identity: an unknown life of somebody who has read more",
-    "identity: data before peers have looked at a node that is back",
-    "identity: data before the founding is complete",
-    "identity: introduction of an earlier boot",
-    "identity: spoken to although it was refused",
-    "identity: spoken to before it was let in",
-    "identity: spoken to before its boot is durable",
+    "identity: boot number is reused",
+    "identity: recorded boot introduces itself again",
+    "identity: recorded peer has restarted",
+    "identity: member is bootstrapped a second time",
+    "identity: peer returns with lost data",
+    "identity: accepted peer has restarted",
+    "identity: message from a boot that was not accepted",
+    "identity: unknown incarnation from a peer with a newer epoch",
+    "identity: data message before a restart is confirmed",
+    "identity: data message before bootstrap is complete",
+    "identity: introduction from an earlier boot",
+    "identity: message to a fenced node",
+    "identity: message before the node is admitted",
+    "identity: message before the boot is durable",
 }

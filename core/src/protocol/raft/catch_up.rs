@@ -1,7 +1,8 @@
-//! How everybody learns what was decided: voters from their leader, all others from whoever has read more.
+//! Catch-up: nodes that are not following a leader fetch committed entries from any peer that is ahead.
 //!
-//! Every message says how far its sender has read, so a node notices by itself that it is behind. It asks that sender, and is told
-//! the entries that it lacks, or, where these are not kept any more, what they have made of the cluster.
+//! Every message carries its sender's applied epoch, so a node notices by itself that it is behind. It asks that
+//! sender, which replies with the missing entries or, if it no longer keeps them, with a snapshot of the cluster
+//! metadata.
 
 use super::{ConfigLog, Role};
 use crate::cluster::{ClusterRow, Entry};
@@ -13,20 +14,20 @@ use crate::types::time::Instant;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// What a node that is behind waits for.
+/// The catch-up state of a lagging node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Fetching {
-    /// An answer, until then.
+    /// Waiting for the reply to a fetch, until the given time.
     Answer { until: Instant },
-    /// It was told what the cluster is by now. Before it acts by that, whatever stands in its book and was never decided
-    /// has to be off its disk.
+    /// A snapshot has arrived. Conflicting uncommitted entries must be deleted from disk before it is applied.
     State { read: EntryId, rows: Option<Vec<ClusterRow>> },
 }
 
 impl ConfigLog {
-    /// A peer has read more changes than this node.
+    /// Starts a fetch from a peer that has applied more changes than this node.
     pub(crate) fn on_behind(&mut self, cx: &mut Context<'_>, peer: NodeId, epoch: Epoch) {
-        // A voter is told by its leader; one that has been taken off the committee may not know that yet.
+        // A voter gets entries from its leader. Check for recent contact, because a removed voter may not know that it
+        // was removed.
         let hears = self.heard.is_some_and(|heard| cx.instant() < heard + cx.shared.config.election_timeout);
         let has_leader = matches!(self.role, Role::Follower { leader: Some(_) });
         let is_led = has_leader && hears && self.is_voter(cx.shared, cx.shared.me);
@@ -38,7 +39,7 @@ impl ConfigLog {
         if !Self::is_on(cx) || epoch <= self.committed || is_led || waits {
             return;
         }
-        sometimes!(cx, "reading: somebody has read more");
+        sometimes!(cx, "catch-up: a peer has applied more changes");
         let until = cx.instant() + cx.shared.config.resend_interval;
         self.fetching = Some(Fetching::Answer { until });
         cx.send(peer, Body::ConfigLog(ConfigLogMessage::Fetch { after: self.committed }));
@@ -57,9 +58,9 @@ impl ConfigLog {
         cx.send(from, Body::ConfigLog(ConfigLogMessage::Entries { after, entries }));
     }
 
-    /// Tells a node what all changes that were read here have made of the cluster.
+    /// Sends a node a snapshot of the applied cluster metadata.
     pub(super) fn tell_state(&self, cx: &mut Context<'_>, to: NodeId) {
-        sometimes!(cx, "reading: somebody is told what the cluster is by now");
+        sometimes!(cx, "catch-up: a snapshot is sent");
         let (read, rows) = (cx.shared.cluster.last_read(), cx.shared.cluster.rows().all().collect());
         cx.send(to, Body::ConfigLog(ConfigLogMessage::State { read, rows }));
     }
@@ -95,12 +96,13 @@ impl ConfigLog {
         self.fetching = Some(Fetching::State { read, rows: Some(rows) });
     }
 
-    /// Until it acts by what it was told, nothing new may stand in the book: a crash in between would leave it there.
+    /// Returns whether a snapshot is being installed. Nothing may be added to the log until it is applied, because a
+    /// crash in between would leave those entries behind.
     pub(super) fn is_catching_up(&self) -> bool {
         matches!(self.fetching, Some(Fetching::State { .. }))
     }
 
-    /// What this node was told of the cluster, once its book is ready for it.
+    /// Takes the received snapshot once the log's truncation is durable.
     pub(crate) fn take_state(&mut self) -> Option<(EntryId, Vec<ClusterRow>)> {
         let is_ready = self.book.is_written();
         match &mut self.fetching {
@@ -109,7 +111,7 @@ impl ConfigLog {
         }
     }
 
-    /// All changes up to the present epoch were read.
+    /// Completes the snapshot installation if it is covered by the applied `epoch`.
     pub(super) fn has_caught_up(&mut self, epoch: Epoch) {
         if matches!(&self.fetching, Some(Fetching::State { read, .. }) if read.epoch <= epoch) {
             self.fetching = None;
@@ -118,6 +120,6 @@ impl ConfigLog {
 }
 
 marks! {
-    "reading: somebody has read more",
-    "reading: somebody is told what the cluster is by now",
+    "catch-up: a peer has applied more changes",
+    "catch-up: a snapshot is sent",
 }

@@ -1,8 +1,9 @@
-//! Who leads.
+//! Leader election with pre-vote.
 //!
-//! A voter that hears no leader for a while asks the others whether they would vote for it, and stands only if a majority
-//! would: one that was cut off does not come back with a later term and a claim. Nobody votes while he hears a leader, nor just
-//! after a start: he may have heard one before, and forgotten it.
+//! A voter that has no contact with a leader for an election timeout first asks the others whether they would vote for
+//! it, and starts an election only if a majority would. A node that was partitioned away therefore does not come back
+//! with a higher term. A voter grants no vote while it is in contact with a leader, nor right after a restart, when it
+//! may have forgotten such contact.
 
 use super::{ConfigLog, Role};
 use crate::io::message::ConfigLogMessage;
@@ -15,7 +16,7 @@ use crate::types::time::Duration;
 use alloc::collections::BTreeSet;
 
 impl ConfigLog {
-    /// A voter looks again when it has waited long enough; nobody else has to look.
+    /// Sets the election timer if this node is a voter and not the leader.
     pub(super) fn wait_for_leader(&self, cx: &mut Context<'_>) {
         let leads = matches!(self.role, Role::Leader(_));
         if !leads && !cx.shared.timers.is_set(ConfigLogTimer::Election) && self.is_voter(cx.shared, cx.shared.me) {
@@ -23,18 +24,18 @@ impl ConfigLog {
         }
     }
 
-    /// Voters do not all lose their patience at the same moment.
+    /// Resets the election deadline, randomized so that voters do not all time out at once.
     pub(super) fn be_patient(&mut self, cx: &mut Context<'_>) {
         self.wait(cx, cx.shared.config.election_timeout);
     }
 
-    /// So long at least, and less than twice as long.
+    /// Sets the election deadline to between one and two times `shortest` from now.
     fn wait(&mut self, cx: &mut Context<'_>, shortest: Duration) {
         let shortest = shortest.as_micros().max(1);
         self.patient_until = cx.instant() + Duration::from_micros(shortest + cx.draw() % shortest);
     }
 
-    /// Has a leader been heard in time? A node that does not count yet looks again later.
+    /// Starts a pre-vote if the election deadline has passed. A node that is not serving yet checks again later.
     pub(super) fn look_for_leader(&mut self, cx: &mut Context<'_>, counts: bool) {
         if self.heard.is_none() {
             self.heard = Some(cx.instant());
@@ -47,17 +48,17 @@ impl ConfigLog {
         if !counts {
             self.be_patient(cx);
         } else if cx.instant() >= self.patient_until && self.is_voter(cx.shared, cx.shared.me) {
-            sometimes!(cx, matches!(self.role, Role::Candidate { .. }), "election: nobody was chosen");
+            sometimes!(cx, matches!(self.role, Role::Candidate { .. }), "election: a round ends without a leader");
             self.stand(cx, true, false);
         }
         self.wait_for_leader(cx);
     }
 
-    /// Asks for votes; or whether there would be any.
+    /// Starts an election or a pre-vote.
     fn stand(&mut self, cx: &mut Context<'_>, is_trial: bool, is_called: bool) {
         let term = Term(self.term().0 + 1);
         let me = cx.shared.me;
-        // Some voters may have heard the last leader a little later: they are asked again soon.
+        // Retry soon: some voters may have had contact with the old leader slightly later, and reject this round.
         let shortest = cx.shared.config.election_timeout.as_micros();
         self.wait(cx, Duration::from_micros(if is_trial { shortest / 4 } else { shortest / 2 }));
         self.follow(None);
@@ -71,16 +72,16 @@ impl ConfigLog {
                 self.say(cx, voter.node, ConfigLogMessage::RequestVote { term, last, is_trial, is_called });
             }
         }
-        // Its own vote is one like any other: it counts when it is on the disk.
+        // Like any other vote, the candidate's own counts only once it is durable.
         let vote = ConfigLogMessage::Vote { term: self.term(), asked: term, is_trial, is_given: true };
         self.say(cx, me, vote);
     }
 
-    /// The leader wants this node to lead in its place.
+    /// Handles a leadership transfer to this node.
     pub(super) fn on_call(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term) {
         let is_from_leader = term == self.term() && self.known_leader() == Some(from);
         if is_from_leader && self.is_voter(cx.shared, cx.shared.me) && !self.is_catching_up() {
-            sometimes!(cx, "election: a leader gives its place to another");
+            sometimes!(cx, "election: leadership is transferred");
             self.stand(cx, false, true);
         }
     }
@@ -99,7 +100,7 @@ impl ConfigLog {
         let shortest = cx.shared.config.election_timeout;
         let hears = |heard| cx.instant() < heard + shortest || matches!(self.role, Role::Leader(_));
         if self.heard.is_none_or(|heard| !is_called && hears(heard)) {
-            return sometimes!(cx, "election: a voter hears a leader, or may have before its start");
+            return sometimes!(cx, "election: a voter ignores a candidate after recent leader contact or a restart");
         }
         if !is_trial {
             self.hear_of(asked);
@@ -107,7 +108,7 @@ impl ConfigLog {
         let Vote { term, given_to } = self.book.vote();
         let is_free = asked > term || asked == term && given_to.is_none_or(|given_to| given_to == from);
         let is_given = is_free && last >= self.book.last();
-        sometimes!(cx, is_free && !is_given, "election: a candidate lacks what a voter has");
+        sometimes!(cx, is_free && !is_given, "election: a candidate's log is behind a voter's");
         if is_given && !is_trial {
             self.be_patient(cx);
             self.vote(Vote { term: asked, given_to: Some(from) });
@@ -123,8 +124,8 @@ impl ConfigLog {
         term: Term,
         (asked, was_trial, is_given): (Term, bool, bool),
     ) {
-        // Those who refuse may know of a later term: whoever stands below it would be refused for ever.
-        sometimes!(cx, was_trial && term > self.term(), "election: a trial tells of a later term");
+        // Adopt the term of a rejection, or a candidate with a lower term would be rejected forever.
+        sometimes!(cx, was_trial && term > self.term(), "election: a pre-vote reply has a newer term");
         self.hear_of(term);
         let standing = Term(self.term().0 + u64::from(was_trial));
         let Role::Candidate { is_trial, granted } = &mut self.role else { return };
@@ -143,9 +144,9 @@ impl ConfigLog {
 }
 
 marks! {
-    "election: a candidate lacks what a voter has",
-    "election: a leader gives its place to another",
-    "election: a trial tells of a later term",
-    "election: a voter hears a leader, or may have before its start",
-    "election: nobody was chosen",
+    "election: a candidate's log is behind a voter's",
+    "election: leadership is transferred",
+    "election: a pre-vote reply has a newer term",
+    "election: a voter ignores a candidate after recent leader contact or a restart",
+    "election: a round ends without a leader",
 }

@@ -1,4 +1,4 @@
-//! What a voter makes of its leader's words.
+//! Raft follower: handles the leader's heartbeats and entries.
 
 use super::{ConfigLog, Role};
 use crate::cluster::Entry;
@@ -10,16 +10,17 @@ use crate::types::time::Instant;
 use alloc::vec::Vec;
 
 impl ConfigLog {
-    /// Whether somebody leads in whose name this is said; whoever led before is told.
+    /// Returns whether `from` is the current leader, and if so follows it. A leader of an older term is sent the
+    /// current term.
     fn is_led(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term) -> bool {
         self.hear_of(term);
         if term < self.term() {
-            sometimes!(cx, "following: a leader speaks whose time is over");
+            sometimes!(cx, "follower: a message comes from a stale leader");
             let term = self.term();
             self.say(cx, from, ConfigLogMessage::Heard { term, sent: Instant::ZERO });
             return false;
         }
-        // Two may lead in one term only where a disk has forgotten a vote.
+        // Two leaders in one term are possible only if a disk has lost a vote.
         if matches!(self.role, Role::Leader(_)) {
             return false;
         }
@@ -59,9 +60,9 @@ impl ConfigLog {
             return;
         }
         let last = self.book.last().epoch;
-        // What is decided is the same everywhere.
+        // Committed entries match on every node, so only later ones need the consistency check.
         if before.epoch > self.committed && self.book.id(before.epoch) != Some(before) {
-            sometimes!(cx, "following: a leader's entries do not fit");
+            sometimes!(cx, "follower: an append fails the log consistency check");
             let up_to = last.min(Epoch(before.epoch.0 - 1)).max(self.committed);
             return self.say(cx, from, ConfigLogMessage::Appended { term, is_fitting: false, up_to });
         }
@@ -74,13 +75,13 @@ impl ConfigLog {
         self.say(cx, from, ConfigLogMessage::Appended { term, is_fitting: true, up_to });
     }
 
-    /// An entry that belongs at this place, by somebody's word who knows.
+    /// Stores an entry from the leader or from a peer's committed log, truncating any conflicting suffix.
     pub(super) fn take(&mut self, cx: &mut Context<'_>, epoch: Epoch, entry: Entry) {
         match self.book.id(epoch) {
             _ if epoch <= self.committed => return,
             Some(held) if held.term == entry.term => return,
             Some(_) => {
-                sometimes!(cx, "following: what an earlier leader wrote is cut off");
+                sometimes!(cx, "follower: conflicting entries of an earlier leader are truncated");
                 self.book.cut(epoch);
             }
             None => {}
@@ -90,7 +91,7 @@ impl ConfigLog {
 }
 
 marks! {
-    "following: a leader speaks whose time is over",
-    "following: a leader's entries do not fit",
-    "following: what an earlier leader wrote is cut off",
+    "follower: a message comes from a stale leader",
+    "follower: an append fails the log consistency check",
+    "follower: conflicting entries of an earlier leader are truncated",
 }

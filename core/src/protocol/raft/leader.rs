@@ -1,7 +1,8 @@
-//! What a leader does: it brings every voter what that one lacks, counts who has what, and tends the committee.
+//! Raft leader: replicates entries to the voters, advances the commit index, and maintains the voter set and the
+//! placement.
 //!
-//! An entry is decided once a majority has it on their disks, and the leader has written it itself; what earlier leaders wrote is
-//! decided with the first entry of its own, so it writes one at once that changes nothing.
+//! An entry is committed once it is durable on a majority and belongs to the leader's own term. Entries of earlier
+//! terms commit with the first entry of the current one, so a new leader immediately appends a no-op.
 
 use super::leases::Granted;
 use super::{ConfigLog, Role};
@@ -18,42 +19,42 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Heartbeats in the shortest time after which a voter loses its patience.
+/// Number of heartbeats per election timeout.
 const BEATS: u64 = 3;
 
-/// So many elections the others may have had whose voters are taken for lost.
+/// The term increment of a forced recovery: an allowance for elections that the voters presumed lost may have held.
 const TERMS_AHEAD: u64 = 1_000;
 
-/// What a leader keeps of the others.
+/// The leader's volatile state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Led {
-    /// The first entry that it wrote.
+    /// The index of this leader's first entry.
     first: Epoch,
     voters: BTreeMap<NodeId, Follower>,
-    /// Leases of the members of chains.
+    /// The read leases granted to chain members.
     pub(super) granted: Granted,
-    /// At which epoch it looked last whether partitions are to move, and until when that holds.
+    /// The epoch of the last rebalancing check, and the time until which its result holds.
     balanced: Option<(Epoch, Instant)>,
 }
 
-/// One voter, as its leader knows it.
+/// The leader's view of one voter's progress.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Follower {
-    /// It has all up to here, as the leader has it.
+    /// The voter's log matches the leader's up to this index.
     has: Epoch,
-    /// What it is brought next.
+    /// The next index to send.
     next: Epoch,
     heard: Instant,
-    /// When the last heartbeat was sent that it has answered.
+    /// The send time of the latest heartbeat that the voter has acknowledged.
     sent: Option<Instant>,
-    /// It has said something since this leader was chosen.
+    /// Whether the voter has responded to this leader at all.
     has_answered: bool,
-    /// When it was brought something that it has not answered yet.
+    /// The send time of the unacknowledged append, if any.
     brought: Option<Instant>,
 }
 
 impl ConfigLog {
-    /// A majority has voted for this node.
+    /// Becomes leader after winning an election.
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
         let (term, last) = (self.term(), self.book.last());
         let first = last.epoch.next();
@@ -66,9 +67,10 @@ impl ConfigLog {
         self.beat(cx);
     }
 
-    /// Its operator says that most voters are gone for good: this node leads without being chosen, and votes alone until it has
-    /// chosen others. What it has written down and was never decided stays, since a majority may have had it. Should the others
-    /// live on somewhere, there are two clusters from now on; a term far ahead makes them follow if they ever meet.
+    /// Forces recovery after the operator has declared a majority of the voters permanently lost. This node becomes
+    /// leader without an election, and is the only voter until it adds others. Its uncommitted entries are kept, since
+    /// a majority may have had them. If the other voters are in fact alive, there are now two clusters; the large term
+    /// jump makes them follow this one if they ever reconnect.
     pub(super) fn take_over(&mut self, cx: &mut Context<'_>, alone: Change) {
         let me = cx.shared.me;
         if cx.shared.cluster.as_voter(me).map(Change::Alone).as_ref() != Some(&alone) {
@@ -90,7 +92,7 @@ impl ConfigLog {
         self.beat(cx);
     }
 
-    /// The leader's record of a voter; absent where this node does not lead.
+    /// Returns a voter's progress, or `None` if this node is not the leader.
     fn led(&mut self, cx: &Context<'_>, node: NodeId) -> Option<&mut Follower> {
         let Role::Leader(Led { first, voters, .. }) = &mut self.role else { return None };
         let new = Follower {
@@ -109,13 +111,14 @@ impl ConfigLog {
         voters.iter().map(|voter| voter.node).filter(|&node| node != cx.shared.me).collect()
     }
 
-    /// Says something to every voter, so that none loses its patience. Who hears no majority any more leads nobody.
+    /// Sends every voter a heartbeat or entries, to prevent election timeouts. Steps down if a majority no longer
+    /// responds.
     pub(super) fn beat(&mut self, cx: &mut Context<'_>) {
         if !matches!(self.role, Role::Leader(_)) {
             return;
         }
         if !cx.shared.cluster.names(cx.shared.me) {
-            // It has removed itself: whatever it has written since is nobody's any more.
+            // The leader has removed itself from the cluster; the entries that it appended since then are abandoned.
             return self.give_up(cx);
         }
         let (now, shortest) = (cx.instant(), cx.shared.config.election_timeout);
@@ -128,16 +131,16 @@ impl ConfigLog {
             .collect();
         let me = cx.shared.me;
         if !self.is_majority(cx.shared, |node| node == me || heard.contains(&node)) && self.is_voter(cx.shared, me) {
-            sometimes!(cx, "leading: a leader hears no majority");
+            sometimes!(cx, "leader: steps down after losing contact with a majority");
             return self.give_up(cx);
         }
-        // A voter may have become a member again since its last look.
+        // A voter may have been readmitted since the last check.
         self.tend(cx);
         let wait = Duration::from_micros(shortest.as_micros() / BEATS);
         for node in others {
             let lacks = self.lacks(cx, node);
             let Some(led) = self.led(cx, node) else { return };
-            // Who is silent is shown that there is a leader, and brought something once it answers.
+            // A silent voter gets only heartbeats until it responds.
             match lacks && heard.contains(&node) && led.brought.is_none_or(|brought| now >= brought + wait) {
                 true => self.bring(cx, node),
                 false => self.beat_to(cx, node),
@@ -163,16 +166,16 @@ impl ConfigLog {
         self.led(cx, node).is_some_and(|led| led.has < last)
     }
 
-    /// Sends a voter what comes next for it.
+    /// Sends a voter its next entries, or a snapshot if they are no longer kept.
     fn bring(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let (now, term, committed) = (cx.instant(), self.term(), self.committed);
         let Some(led) = self.led(cx, node) else { return };
         led.brought = Some(now);
         let next = led.next;
         let Some(before) = self.book.id(Epoch(next.0 - 1)) else {
-            sometimes!(cx, "leading: a voter is further behind than entries are kept");
+            sometimes!(cx, "leader: a voter needs a snapshot");
             let read = cx.shared.cluster.epoch();
-            self.led(cx, node).expect("seen above").next = read.next();
+            self.led(cx, node).expect("this node is the leader, as checked above").next = read.next();
             return self.tell_state(cx, node);
         };
         let entries = self.book.batch(next, cx.shared.config.record_bytes_max as usize / 2);
@@ -182,7 +185,7 @@ impl ConfigLog {
 
     pub(super) fn on_heard(&mut self, cx: &mut Context<'_>, from: NodeId, term: Term, sent: Instant) {
         let is_over = term > self.term() && matches!(self.role, Role::Leader(_));
-        sometimes!(cx, is_over, "leading: others have gone on without this leader");
+        sometimes!(cx, is_over, "leader: a reply has a newer term");
         self.hear_of(term);
         let now = cx.instant();
         if term == self.term()
@@ -193,7 +196,7 @@ impl ConfigLog {
         }
     }
 
-    /// When the last heartbeats were sent that a majority has answered, this leader among them.
+    /// Returns the send time of the latest heartbeat that a majority, including this leader, has acknowledged.
     pub(super) fn heard_by_majority(&self, cx: &Context<'_>) -> Option<Instant> {
         let Role::Leader(Led { voters, .. }) = &self.role else { return None };
         let sent = |node: NodeId| match node == cx.shared.me {
@@ -226,18 +229,18 @@ impl ConfigLog {
             led.next = up_to.next().clamp(led.has.next(), led.next);
         }
         if before == (led.has, led.next) {
-            // An answer that came late, or again. If each of those were answered too, they would become ever more.
+            // A late or duplicate reply. Sending entries in response would multiply the messages in flight.
             return;
         }
         led.brought = None;
-        sometimes!(cx, !is_fitting, "leading: a voter has something else");
+        sometimes!(cx, !is_fitting, "leader: a voter rejects an append");
         self.count(cx);
         if self.lacks(cx, from) {
             self.bring(cx, from);
         }
     }
 
-    /// What a majority has on its disks is decided.
+    /// Advances the commit index to the highest entry that is durable on a majority.
     pub(super) fn count(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(Led { voters: led, .. }) = &self.role else { return };
         let (me, written) = (cx.shared.me, Epoch(self.book.written().0 - 1));
@@ -246,34 +249,34 @@ impl ConfigLog {
         let unknown = (self.committed.0 + 1..=self.book.last().epoch.0).map(Epoch);
         let Some(committed) = unknown.rev().find(is_decided) else { return };
         if self.book.id(committed).is_none_or(|id| id.term != self.term()) {
-            // An older entry waits for one of this term: section 5.4.2 of the Raft paper.
+            // An entry of an older term commits only together with one of this term (Raft paper, section 5.4.2).
             return;
         }
         self.committed = committed;
         self.others(cx).into_iter().for_each(|node| self.beat_to(cx, node));
     }
 
-    /// A leader writes down what is proposed, unless that is on its way already or cannot be.
+    /// Appends a proposal, unless it is already in the log or is not allowed now.
     pub(super) fn append(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change) {
         let Role::Leader(Led { first, .. }) = self.role else { return };
         let (read, last) = (cx.shared.cluster.epoch(), self.book.last().epoch);
         let unread = (read.0 + 1..=last.0).map(Epoch);
         let is_on_its_way = |epoch: Epoch| self.book.entry(epoch).is_some_and(|entry| entry.change == change);
         if unread.into_iter().any(is_on_its_way) {
-            return sometimes!(cx, "leading: something is proposed again");
+            return sometimes!(cx, "leader: a duplicate proposal is ignored");
         }
         if !self.may_leave_out(cx, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
             return;
         }
         let entry = Entry { term: self.term(), known, change };
-        // Two changes of the committee at once might leave two majorities that have nobody in common; and before an entry of
-        // this term is decided, one of an earlier leader may be under way.
+        // Two concurrent voter changes could create disjoint majorities. Until an entry of this term has committed, a
+        // voter change of an earlier leader may still be pending.
         let is_settled = read == last && first <= self.committed;
         let is_voters = matches!(entry.change, Change::Voters(_));
         let next = EntryId { term: entry.term, epoch: last.next() };
         let is_unfit = is_settled && cx.shared.cluster.rows_of(next, known, &entry.change).1.is_some();
         if is_unfit || is_voters && !is_settled || entry.bytes() > cx.shared.config.record_bytes_max as usize / 2 {
-            return sometimes!(cx, "leading: what is proposed does not fit");
+            return sometimes!(cx, "leader: an invalid or premature proposal is dropped");
         }
         self.book.push(entry);
         for node in self.others(cx) {
@@ -283,11 +286,11 @@ impl ConfigLog {
         }
     }
 
-    /// Whether a leader may count on a member for what it decides.
+    /// Returns whether the leader considers a member to be up, for planning changes.
     fn is_there(&self, cx: &Context<'_>, node: NodeId) -> bool {
         let Role::Leader(Led { voters, .. }) = &self.role else { return false };
         let (now, patience) = (cx.instant(), cx.shared.config.election_timeout + cx.shared.config.election_timeout);
-        // Of those who vote this leader knows best itself.
+        // For voters, the leader's own heartbeats are the best evidence.
         let votes = cx.shared.cluster.voters().iter().any(|voter| voter.node == node);
         let answers = |led: &Follower| led.has_answered && now < led.heard + patience;
         let is_heard = !votes || voters.get(&node).is_some_and(answers);
@@ -295,15 +298,16 @@ impl ConfigLog {
         node == cx.shared.me || accepted.contains_key(&node) && liveness.does_its_work(node) && is_heard
     }
 
-    /// Whether a member is there and, if it votes, has the newest entry. One that has just died still passes for being there: whoever
-    /// lets another voter go on its word leaves a committee that can never decide again.
+    /// Returns whether a member is up and, if it is a voter, has the latest entry. A voter that has just crashed still
+    /// appears to be up, and removing another voter on that basis could leave a set that never has a majority again.
     fn keeps_up(&self, cx: &Context<'_>, node: NodeId) -> bool {
         let Role::Leader(Led { voters, .. }) = &self.role else { return false };
         let lags = voters.get(&node).is_some_and(|led| led.has < self.book.last().epoch);
         self.is_there(cx, node) && !(lags && self.is_voter(cx.shared, node))
     }
 
-    /// Asks another voter to lead, if there is one who could as well as this node: it has all entries, is there, and stays.
+    /// Starts a leadership transfer to a voter that has all entries, is up and is not leaving. Returns false if there
+    /// is none.
     pub(crate) fn hand_over(&mut self, cx: &mut Context<'_>) -> bool {
         let Role::Leader(Led { voters, .. }) = &self.role else { return false };
         let last = self.book.last().epoch;
@@ -323,7 +327,7 @@ impl ConfigLog {
         true
     }
 
-    /// The committee follows the members. Whoever is no voter any more leads nobody.
+    /// Proposes the next voter change or partition moves. Steps down if this node is no longer a voter.
     pub(super) fn tend(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(Led { first, balanced, .. }) = self.role else { return };
         if first > self.committed || cx.shared.cluster.epoch() < self.book.last().epoch {
@@ -340,15 +344,15 @@ impl ConfigLog {
         let most = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
         if let Some(all) = cx.shared.cluster.next_voters(most, me, |node| self.keeps_up(cx, node)) {
-            sometimes!(cx, "leading: a voter comes or goes");
+            sometimes!(cx, "leader: a voter is added or removed");
             return self.append(cx, epoch, Change::Voters(all));
         }
-        // Only another leader can take this one off the committee. Nothing else is proposed until somebody has followed.
+        // Only another leader can remove this one from the voters. Propose nothing else until the transfer completes.
         if cx.shared.cluster.is_leaving(me) && self.hand_over(cx) {
             return;
         }
         let now = cx.instant();
-        // To look through all partitions takes a while: once for each change, and now and then since somebody may be back.
+        // Checking all partitions is slow. Do it once per change, and periodically in case a member has come back.
         if balanced.is_some_and(|(at, until)| at == epoch && now < until) {
             return;
         }
@@ -358,19 +362,19 @@ impl ConfigLog {
             led.balanced = Some((epoch, now + cx.shared.config.request_timeout));
         }
         if let Some(change) = change {
-            sometimes!(cx, "leading: partitions move to other members");
+            sometimes!(cx, "leader: partition moves are proposed");
             self.append(cx, epoch, change);
         }
     }
 }
 
 marks! {
-    "leading: a leader hears no majority",
-    "leading: a voter comes or goes",
-    "leading: a voter has something else",
-    "leading: a voter is further behind than entries are kept",
-    "leading: others have gone on without this leader",
-    "leading: partitions move to other members",
-    "leading: something is proposed again",
-    "leading: what is proposed does not fit",
+    "leader: steps down after losing contact with a majority",
+    "leader: a voter is added or removed",
+    "leader: a voter rejects an append",
+    "leader: a voter needs a snapshot",
+    "leader: a reply has a newer term",
+    "leader: partition moves are proposed",
+    "leader: a duplicate proposal is ignored",
+    "leader: an invalid or premature proposal is dropped",
 }

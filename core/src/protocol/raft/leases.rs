@@ -1,14 +1,16 @@
-//! Leases: what a leader promises to the members of chains.
+//! Granting of read leases to chain members by the Raft leader.
 //!
-//! It gives a lease only while nobody else can lead: a majority of the voters has heard it, and none of them votes for anybody else
-//! before a while has passed since then. And whoever may still hold one is not left out of a chain; he gets no other meanwhile. A new
-//! leader does not know what the one before has given, and waits for as long as a lease lasts.
+//! A leader grants a lease only while no other leader can be elected: a majority of the voters has acknowledged a
+//! recent heartbeat, and none of them votes for another candidate within an election timeout of it. A member whose
+//! lease may still be valid is not excluded from a chain, and gets no renewal while its exclusion is pending. A new
+//! leader does not know its predecessor's grants, so it waits one lease duration before excluding any member.
 //!
-//! A leader that has asked another one to lead in its place gives no lease any more: that word may come at any time.
+//! A leader that has started a leadership transfer grants no more leases, because the transfer message may arrive at
+//! any time.
 //!
-//! All of this assumes equal settings; [`crate::lease_guard`] covers nodes whose settings differ.
+//! All of this assumes equal settings; `LeaseGuard` covers nodes whose settings differ.
 //!
-//! Source: Ongaro's thesis, 6.4.1, for the time in which nobody else can lead.
+//! Source: Ongaro's thesis, section 6.4.1, for the period in which no other leader can be elected.
 
 use super::{ConfigLog, Role};
 use crate::cluster::Change;
@@ -20,16 +22,16 @@ use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// What a leader has given.
+/// The leader's record of the leases that it has granted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Granted {
-    /// Since when it leads.
+    /// The time at which this node became leader.
     since: Instant,
-    /// Until when each member may hold a lease.
+    /// The latest time at which each member's lease may be valid.
     until: BTreeMap<NodeId, Instant>,
-    /// Until then these get none: they are to be left out of a chain.
+    /// Members that are to be excluded from a chain, with the time until which they get no lease.
     closing: BTreeMap<NodeId, Instant>,
-    /// Somebody else was asked to lead.
+    /// Whether a leadership transfer has been started.
     pub(super) has_called: bool,
 }
 
@@ -40,7 +42,7 @@ impl Granted {
 }
 
 impl ConfigLog {
-    /// This node wants a lease, if somebody is known to lead.
+    /// Requests a read lease from the leader, if one is known.
     pub(crate) fn ask_for_lease(&mut self, cx: &mut Context<'_>) {
         let leads = matches!(self.role, Role::Leader(_));
         if let Some(leader) = self.known_leader().or(leads.then_some(cx.shared.me)) {
@@ -59,7 +61,7 @@ impl ConfigLog {
         let Role::Leader(led) = &mut self.role else { return };
         let Granted { until, closing, has_called, .. } = &mut led.granted;
         if !is_sure || is_mismatched || *has_called || closing.get(&from).is_some_and(|until| now < *until) {
-            return sometimes!(cx, "granting: somebody gets no lease");
+            return sometimes!(cx, "leases: a lease request is denied");
         }
         until.insert(from, now + lease + lease.clock_drift());
         cx.lease_guard.extend(now + lease + lease.clock_drift());
@@ -78,20 +80,21 @@ impl ConfigLog {
         cx.lease_guard.extend(cx.instant() + cx.shared.config.lease_horizon());
     }
 
-    /// Whether a change of the voter set could leave a majority that knows nothing of an outstanding lease. One change
-    /// cannot, since adjacent majorities intersect, so it is enough to check the current voters before each.
+    /// Returns whether a change of the voter set could leave a majority that knows nothing of an outstanding lease. One
+    /// change cannot, since adjacent majorities intersect, so it is enough to check the current voters before each.
     pub(super) fn must_keep_voters(&self, cx: &Context<'_>) -> bool {
         self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_unsafe_leader(voter.node, cx.instant()))
     }
 
-    /// Whether nobody whom a change leaves out of a chain may still hold a lease.
+    /// Returns whether the leases of all members that a change would exclude from a chain have expired. Blocks the
+    /// renewal of those that have not.
     pub(super) fn may_leave_out(&mut self, cx: &mut Context<'_>, change: &Change) -> bool {
         let lease = cx.shared.config.lease;
         let left_out = cx.shared.cluster.left_out(change);
         if lease == Duration::ZERO || left_out.is_empty() {
             return true;
         }
-        // Which members a step leaves out follows from what the changes before it say.
+        // The excluded members can be determined only after all earlier entries have been applied.
         let is_read = cx.shared.cluster.epoch() == self.book.last().epoch;
         let (now, span) = (cx.instant(), lease + lease.clock_drift());
         let Role::Leader(led) = &mut self.role else { return false };
@@ -103,12 +106,12 @@ impl ConfigLog {
                 may = false;
             }
         }
-        sometimes!(cx, !may, "granting: somebody who is to be left out may still hold a lease");
+        sometimes!(cx, !may, "leases: an exclusion waits because a lease may still be valid");
         may
     }
 }
 
 marks! {
-    "granting: somebody gets no lease",
-    "granting: somebody who is to be left out may still hold a lease",
+    "leases: a lease request is denied",
+    "leases: an exclusion waits because a lease may still be valid",
 }

@@ -1,11 +1,11 @@
-//! What a node has written down of the configuration log: its vote, and the entries that it has, decided or not.
+//! The local Raft log: this node's vote and its entries, committed or not.
 //!
-//! A minute book and a clerk who copies it into the safe. Protocols write in the book and go on; the clerk carries what has
-//! changed to the disk, one load at a time, and whatever must not be said before it lies there waits for him. What is
-//! written over meanwhile is carried once more: that an older entry has arrived says nothing of the one that took its place.
+//! Callers modify the in-memory log and continue. Changes are flushed to disk with one write in flight at a time, and
+//! messages that depend on them wait for the flush. An entry that is overwritten during a flush is written again, since
+//! the durability of the old entry says nothing about its replacement.
 //!
-//! Entries that were read ([`crate::cluster::ClusterState::epoch`]) are in what the cluster is, and leave the disk with the
-//! next load; some stay in memory for those who are behind.
+//! Applied entries are reflected in the cluster metadata, and are deleted from disk by the next flush. Some stay in
+//! memory for lagging nodes.
 
 use crate::cluster::Entry;
 use crate::io::storage_op::{DurableState, Fact, Step, StoreOp, Vote};
@@ -17,41 +17,42 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// So many bytes of entries that were read stay in memory: whoever is further behind is told what has become of the cluster.
+/// Maximum bytes of entries kept in memory before applied ones are dropped. A node that is further behind gets a
+/// snapshot.
 const KEPT_BYTES: usize = 1 << 20;
-/// Rows that one load takes away at most.
+/// Maximum number of applied entries that one flush deletes.
 const CLEARED_MAX: u64 = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Book {
     vote: Vote,
-    /// The entry before the first that is here.
+    /// The id of the entry just before the first one in `entries`.
     base: EntryId,
     entries: VecDeque<Entry>,
-    /// What they come to.
+    /// Total size of `entries`.
     bytes: usize,
-    /// The vote is not on the disk as it is here.
+    /// Whether the vote has changed since the last flush.
     is_vote_new: bool,
-    /// Entries from here on are not on the disk as they are here.
+    /// The first entry that has changed since the last flush.
     new_from: Epoch,
-    /// Rows of entries may stand on the disk from the first of these on, up to before the second.
+    /// The half-open range of indexes that may have rows on disk.
     rows: (Epoch, Epoch),
     load: Option<Load>,
 }
 
-/// What is on its way to the disk.
+/// The flush in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Load {
     token: StoreToken,
     has_vote: bool,
-    /// The first entry of it; the end of the book if there is none.
+    /// The first entry written, or the end of the log if there is none.
     from: Epoch,
-    /// Where rows may stand once it has arrived.
+    /// The range of indexes that may have rows once the flush completes.
     rows: (Epoch, Epoch),
 }
 
 impl Book {
-    /// As a disk holds it; `read` is the last change that was read.
+    /// Recovers the log from disk. `applied` is the last applied entry.
     pub(super) fn recover(durable: &DurableState, read: EntryId) -> Self {
         let behind = |epoch: &&Epoch| **epoch > read.epoch;
         let rows = (durable.entries.keys().next(), durable.entries.keys().next_back());
@@ -63,7 +64,7 @@ impl Book {
             .collect();
         let end = Epoch(read.epoch.0 + entries.len() as u64 + 1);
         let bytes = entries.iter().map(Entry::bytes).sum();
-        // What was decided may have reached the disk before the term in which it was. In that nobody was given a vote yet.
+        // A committed entry may have become durable before its term did. This node has cast no vote in that term.
         let vote = match durable.vote.term < read.term {
             true => Vote { term: read.term, given_to: None },
             false => durable.vote,
@@ -82,7 +83,7 @@ impl Book {
         }
     }
 
-    /// The place behind the last entry.
+    /// Returns the index after the last entry.
     fn end(&self) -> Epoch {
         Epoch(self.base.epoch.0 + self.entries.len() as u64 + 1)
     }
@@ -92,7 +93,7 @@ impl Book {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// The name of the entry at a place, if it is known here.
+    /// Returns the id of the entry at an index, if it is known here.
     pub(super) fn id(&self, epoch: Epoch) -> Option<EntryId> {
         match epoch == self.base.epoch {
             true => Some(self.base),
@@ -100,7 +101,7 @@ impl Book {
         }
     }
 
-    /// Entries from a place on, as many as come to so many bytes; one at least where there is one.
+    /// Returns the entries from `first` on, up to `bytes_max` bytes, but at least one if there is any.
     pub(super) fn batch(&self, first: Epoch, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let within = |entry: &&Entry| {
@@ -112,7 +113,7 @@ impl Book {
     }
 
     pub(super) fn set_vote(&mut self, vote: Vote) {
-        assert!(vote.term >= self.vote.term, "terms only rise");
+        assert!(vote.term >= self.vote.term, "the term never decreases");
         (self.vote, self.is_vote_new) = (vote, true);
     }
 
@@ -121,47 +122,49 @@ impl Book {
         self.entries.push_back(entry);
     }
 
-    /// What stands here and behind will never be decided.
+    /// Removes the entries from index `from` on, which can never be committed.
     pub(super) fn cut(&mut self, from: Epoch) {
-        assert!(from > self.base.epoch, "what was read stays");
+        assert!(from > self.base.epoch, "applied entries cannot be truncated");
         let kept = (from.0 - self.base.epoch.0 - 1) as usize;
         self.bytes -= self.entries.iter().skip(kept).map(Entry::bytes).sum::<usize>();
         self.entries.truncate(kept);
         self.new_from = self.new_from.min(self.end());
     }
 
-    /// Every change up to this one was read: what stands before it is kept for others only.
+    /// Records that all entries up to `applied` have been applied. They are kept only for lagging nodes, within the
+    /// size limit.
     pub(super) fn was_read(&mut self, read: EntryId) {
         if self.id(read.epoch) != Some(read) {
-            // It was told what has become of the cluster, and had nothing of how.
+            // A snapshot was installed that the log does not contain: discard the log.
             self.entries.clear();
             (self.base, self.bytes, self.new_from) = (read, 0, read.epoch.next());
         }
         while self.bytes > KEPT_BYTES && self.base.epoch < read.epoch {
-            let first = self.entries.pop_front().expect("what was read since the first entry stands here");
+            let first =
+                self.entries.pop_front().expect("the log holds every entry between its base and the applied index");
             self.bytes -= first.bytes();
             self.base = EntryId { term: first.term, epoch: self.base.epoch.next() };
         }
         self.new_from = self.new_from.max(self.base.epoch.next());
     }
 
-    /// Everything before this place is on the disk as it is here, or was read.
+    /// Returns the index before which every entry is durable or applied.
     pub(super) fn written(&self) -> Epoch {
         self.load.as_ref().map_or(self.new_from, |load| load.from.min(self.new_from))
     }
 
-    /// Whether all that stands here is on the disk.
+    /// Returns whether the vote and all entries are durable.
     pub(super) fn is_written(&self) -> bool {
         !self.is_vote_new && self.load.is_none() && self.new_from == self.end() && self.rows.1 <= self.end()
     }
 
-    /// Carries what is new to the disk, unless a load is on its way already.
+    /// Starts a flush of the changes, unless one is already in flight.
     pub(super) fn write(&mut self, cx: &mut Context<'_>) {
         if self.load.is_some() || self.is_written() {
             return;
         }
         let read = cx.shared.cluster.epoch();
-        // What was read need not be written any more.
+        // Applied entries need not be written.
         let from = self.new_from.max(read.next()).min(self.end());
         let fact = |fact| Step::Fact(Box::new(fact));
         let mut steps: Vec<Step> = self.is_vote_new.then(|| fact(Fact::Vote(self.vote))).into_iter().collect();
@@ -169,13 +172,13 @@ impl Book {
         let to = Epoch(from.0 + entries.len() as u64);
         let placed = (from.0..).map(Epoch).zip(entries);
         steps.extend(placed.map(|(epoch, entry)| fact(Fact::Entry { epoch, entry })));
-        // What was read, and what stands behind the end, goes.
+        // Delete the rows of applied entries and of truncated ones.
         let (first, end) = self.rows;
         let left = first.0.max(end.0.min(read.0 + 1).min(first.0 + CLEARED_MAX));
         let gone = (first.0..left).chain(self.end().0.max(left)..end.0);
         steps.extend(gone.map(|epoch| Step::Delete { row: Fact::entry_row(Epoch(epoch)) }));
         let Some(steps) = Several::of(steps) else {
-            // All of it was read meanwhile.
+            // All new entries have been applied meanwhile.
             self.new_from = to;
             return;
         };
@@ -186,10 +189,10 @@ impl Book {
         (self.is_vote_new, self.new_from) = (false, to);
     }
 
-    /// A load has arrived, or was lost: then it is carried once more.
+    /// Handles completion of a flush. After a failure, its contents are written again.
     pub(super) fn arrived(&mut self, token: StoreToken, is_durable: bool) {
-        let load = self.load.take().expect("one load is on its way at a time");
-        assert!(load.token == token, "storage ends what was asked for, once");
+        let load = self.load.take().expect("exactly one flush is in flight");
+        assert!(load.token == token, "each storage operation completes exactly once");
         if is_durable {
             self.rows = load.rows;
         } else {
@@ -199,12 +202,12 @@ impl Book {
     }
 
     pub(super) fn invariants(&self) {
-        assert!(self.new_from <= self.end(), "what is new stands here");
-        assert!(self.last().term <= self.vote.term, "entries are of terms that were heard of");
+        assert!(self.new_from <= self.end(), "the first dirty index is within the log");
+        assert!(self.last().term <= self.vote.term, "no entry has a term above the current one");
     }
 }
 
-/// The shortest stretch that holds both.
+/// Returns the smallest half-open range that contains both ranges.
 fn hull(a: (Epoch, Epoch), b: (Epoch, Epoch)) -> (Epoch, Epoch) {
     match (a.0 < a.1, b.0 < b.1) {
         (true, true) => (a.0.min(b.0), a.1.max(b.1)),

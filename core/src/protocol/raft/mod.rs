@@ -1,31 +1,32 @@
-//! Which changes of the cluster are decided, and in which order.
+//! Raft log for cluster configuration, with pre-vote, leadership transfer and single-server membership changes.
 //!
-//! A committee that keeps minutes. A few members vote ([`crate::cluster::Voters`]); one of them leads and writes down what is
-//! proposed, and what a majority has written down as well is decided, for ever. Everybody else reads the minutes. Clients need
-//! neither: who keeps which keys is known everywhere, and while nobody leads it only stays as it is.
+//! Only a few members, the voters, replicate the log; all other nodes fetch committed entries. Quorum reads and writes
+//! need no leader: every node knows the placement, and without a leader it simply cannot change.
 //!
-//! | file | what it does |
+//! | file | contents |
 //! |---|---|
-//! | book | what this node has written down, and what of it is on its disk |
-//! | election | who leads: trials, votes, and when a leader gives up |
-//! | leading | what a leader does: it appends, counts, and tends the committee |
-//! | following | what a leader says to the others |
-//! | granting | leases of those who answer reads alone |
-//! | reading | how everybody learns what was decided |
-//! | mod | what these share |
+//! | log | the local log and vote, and which parts of them are durable |
+//! | election | pre-votes, votes and election timeouts |
+//! | leader | replication, commit, and maintenance of the voter set |
+//! | follower | handling of the leader's messages |
+//! | leases | read leases for chain members |
+//! | catch_up | fetching committed entries and snapshots |
+//! | mod | shared state and message dispatch |
 //!
-//! Nothing is said before what it promises is on the disk: a vote, a new term, entries that are acknowledged. So whatever
-//! follows from a change of the book waits in `held` until the book is written.
+//! A message that depends on a vote, a new term or acknowledged entries is sent only after they are durable. Until then
+//! it waits in `deferred`.
 //!
-//! What is decided goes to [`crate::configuration`], which makes it durable and acts by it. That is also the snapshot: entries that
-//! were read need not be kept, and whoever lacks them is told what they have made of the cluster.
+//! Committed entries are handed to `Configuration`, which persists and applies them. The resulting cluster metadata
+//! also serves as the snapshot: applied entries need not be kept, and a node that lacks them is sent the metadata
+//! instead.
 //!
-//! State: the book; up to where it is decided; who leads; what waits to be said.
+//! State: the log, the commit index, the role and the deferred messages.
 //!
-//! Sources: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (2014); Ongaro's thesis, 4.1 (changes
-//! of the committee by one), 3.10 (a leader that gives its place to another), 4.2.3 and 9.6 (trials). etcd#8501 and openraft#1796: a refusal in a trial has to tell its term,
-//! or the longest log at a lower term and a shorter one at a higher term keep each other out for ever. openraft#2080: a leader
-//! that hears no majority must say nothing at all, or it keeps voters loyal.
+//! Sources: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (2014); Ongaro's thesis,
+//! sections 4.1 (single-server changes), 3.10 (leadership transfer), 4.2.3 and 9.6 (pre-vote). etcd#8501 and
+//! openraft#1796: a pre-vote rejection must carry its term, or a node with the longest log at a lower term and one with
+//! a shorter log at a higher term block each other forever. openraft#2080: a leader that has lost contact with a
+//! majority must stop sending altogether, or it keeps voters from starting an election.
 
 mod catch_up;
 mod election;
@@ -50,21 +51,22 @@ use leader::Led;
 use log::Book;
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// The Raft state of this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfigLog {
     book: Book,
-    /// Entries up to here are decided.
+    /// The commit index.
     committed: Epoch,
     role: Role,
-    /// When a leader was last heard; at first, when this boot began: it may have promised to wait.
+    /// The time of the last message from a leader. Initially the start of this boot, because a promise made to a leader
+    /// before the restart may still hold.
     heard: Option<Instant>,
-    /// When to stand for election if no leader is heard until then.
+    /// The time at which to start an election, unless a message from the leader arrives first.
     patient_until: Instant,
-    /// Up to here the book is known to be that of whoever leads in this term. He brings nothing twice, so whoever lost sight of
-    /// him for a while must not forget it.
+    /// The log is known to match the current leader's up to this index. The leader does not resend acknowledged
+    /// entries, so this must survive a temporary loss of contact.
     same_as_leader: Epoch,
-    /// What is said once the book is on the disk.
+    /// Messages to send once the log is durable.
     held: Vec<(NodeId, ConfigLogMessage)>,
     fetching: Option<Fetching>,
 }
@@ -79,8 +81,8 @@ enum Role {
 impl ConfigLog {
     pub(crate) fn recover(durable: &DurableState, read: EntryId) -> Self {
         let book = Book::recover(durable, read);
-        // Its leader may still lead, and brings nothing again that was acknowledged. Only he has written entries of his term, and
-        // what lies before one is the same in every book that has it: section 5.3 of the Raft paper.
+        // The same leader may still be in office, and will not resend acknowledged entries. Only it can have written
+        // entries of this term, and logs that share an entry share all earlier ones (Raft paper, section 5.3).
         let last = book.last();
         Self {
             same_as_leader: if last.term == book.vote().term { last.epoch } else { Epoch(0) },
@@ -94,7 +96,7 @@ impl ConfigLog {
         }
     }
 
-    /// Whether the cluster decides by itself, and no host does it in its place.
+    /// Returns whether Raft is enabled. If not, the host delivers committed changes itself.
     fn is_on(cx: &Context<'_>) -> bool {
         cx.shared.config.election_timeout > Duration::ZERO
     }
@@ -125,7 +127,8 @@ impl ConfigLog {
             ConfigLogMessage::Lease { name, since } => Self::on_lease(cx, from, name, since),
             ConfigLogMessage::Propose { known, change, is_passed_on } => {
                 if !is_passed_on {
-                    // Whoever wants something by an old state of things is told what has changed: nobody else may speak to it.
+                    // The proposer may have stale metadata. Send it the newer entries, since no other node may be
+                    // talking to it.
                     self.on_fetch(cx, from, known);
                 }
                 self.on_propose(cx, known, change, is_passed_on);
@@ -138,7 +141,7 @@ impl ConfigLog {
         self.write(cx);
     }
 
-    /// Something is to change. It is decided later, or never: whoever wants it looks at what the cluster is, and asks again.
+    /// Proposes a change. It may be committed later or never: the caller must check the cluster state and retry.
     pub(crate) fn propose(&mut self, cx: &mut Context<'_>, change: Change) {
         if !Self::is_on(cx) {
             return;
@@ -148,7 +151,7 @@ impl ConfigLog {
             _ if matches!(change, Change::Alone(_)) => self.take_over(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
             Some(leader) => Self::pass_on(cx, leader, (known, change), true),
-            // Some voter may know.
+            // A voter may know the leader.
             None => {
                 if let Some(voter) = self.some_voter(cx) {
                     Self::pass_on(cx, voter, (known, change), false);
@@ -158,15 +161,15 @@ impl ConfigLog {
         self.write(cx);
     }
 
-    /// A peer proposes something. What does not lead to somebody who decides is dropped: who knows no leader must not ask others
-    /// who do not either, or it would go round between them until there is one.
+    /// Handles a peer's proposal. It is forwarded at most once, and only to a known leader; otherwise it could
+    /// circulate among leaderless nodes until the next election.
     fn on_propose(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change, is_passed_on: bool) {
         match self.known_leader() {
-            // That is for the operator of the node itself to say.
+            // Only the node's own operator may force recovery.
             _ if matches!(change, Change::Alone(_)) => {}
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
             Some(leader) if !is_passed_on => Self::pass_on(cx, leader, (known, change), true),
-            Some(_) | None => sometimes!(cx, "config log: something is proposed to somebody who does not lead"),
+            Some(_) | None => sometimes!(cx, "raft: a non-leader drops a proposal"),
         }
     }
 
@@ -181,7 +184,7 @@ impl ConfigLog {
         }
     }
 
-    /// Somebody else who votes and is there.
+    /// Returns a random reachable voter other than this node.
     fn some_voter(&self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         let voters = cx.shared.cluster.voters().iter().map(|voter| voter.node);
@@ -190,7 +193,7 @@ impl ConfigLog {
         Some(there[at as usize])
     }
 
-    /// The next change that is decided, for whoever acts by it.
+    /// Returns the entry at `next` if it is committed.
     pub(crate) fn decided(&self, next: Epoch) -> Option<(EntryId, Entry)> {
         let entry = self.book.entry(next).filter(|_| next <= self.committed)?;
         Some((EntryId { term: entry.term, epoch: next }, entry.clone()))
@@ -200,7 +203,7 @@ impl ConfigLog {
         let durable = is_durable(&outcome);
         self.book.arrived(token, durable);
         if !durable {
-            // What it carried may have been read meanwhile.
+            // The entries of the failed write may have been applied meanwhile, and need no longer be written.
             self.say_held(cx);
             let again = cx.instant() + cx.shared.config.resend_interval;
             return cx.shared.timers.set(ConfigLogTimer::Write, again);
@@ -219,7 +222,7 @@ impl ConfigLog {
         self.write(cx);
     }
 
-    /// The changes up to the present epoch were read, and act.
+    /// Updates the Raft state after the entries up to the current epoch have been applied.
     pub(crate) fn on_read(&mut self, cx: &mut Context<'_>) {
         if !Self::is_on(cx) {
             return;
@@ -234,7 +237,7 @@ impl ConfigLog {
         self.write(cx);
     }
 
-    /// Says something once all that stands in the book now is on the disk.
+    /// Sends a message once everything now in the log is durable.
     fn say(&mut self, cx: &mut Context<'_>, to: NodeId, message: ConfigLogMessage) {
         match self.held.is_empty() && self.book.is_written() {
             true => cx.send(to, Body::ConfigLog(message)),
@@ -242,7 +245,8 @@ impl ConfigLog {
         }
     }
 
-    /// Carries what is new to the disk. There may be nothing, since all of it was read meanwhile: then nothing is held back for it.
+    /// Persists the log's changes. If all new entries have already been applied, there is nothing to write and the
+    /// deferred messages are sent at once.
     fn write(&mut self, cx: &mut Context<'_>) {
         self.book.write(cx);
         self.say_held(cx);
@@ -256,7 +260,7 @@ impl ConfigLog {
         }
     }
 
-    /// There is a later term: whatever was said or done in this one is void.
+    /// Steps down to follower if `term` is newer than the current term.
     fn hear_of(&mut self, term: Term) {
         if term > self.term() {
             self.vote(Vote { term, given_to: None });
@@ -280,7 +284,7 @@ impl ConfigLog {
         self.book.vote().term
     }
 
-    /// Who votes by the last entry that says so, decided or not.
+    /// Returns the voters according to the latest voter change in the log, committed or not.
     fn voters<'a>(&self, shared: &'a NodeState) -> Cow<'a, [Voter]> {
         let unread = (shared.cluster.epoch().0 + 1..=self.book.last().epoch.0).rev();
         let chosen = unread.filter_map(|epoch| match self.book.entry(Epoch(epoch)) {
@@ -295,14 +299,14 @@ impl ConfigLog {
         shared.cluster.as_voter(node).is_some_and(|voter| self.voters(shared).contains(&voter))
     }
 
-    /// Whether so many of the voters are a majority of them.
+    /// Returns whether the nodes that satisfy the predicate include a majority of the voters.
     fn is_majority(&self, shared: &NodeState, nodes: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.voters(shared);
         let speaks = |voter: &&Voter| nodes(voter.node) && shared.cluster.as_voter(voter.node) == Some(**voter);
         2 * voters.iter().filter(speaks).count() > voters.len()
     }
 
-    /// Who leads, as far as is known, and since which election.
+    /// Returns the current term and its leader, if known.
     pub(crate) fn leader(&self, shared: &NodeState) -> (Term, Option<NodeId>) {
         let leads = matches!(self.role, Role::Leader(_));
         (self.term(), self.known_leader().or(leads.then_some(shared.me)))
@@ -318,14 +322,14 @@ impl ConfigLog {
 
     pub(crate) fn invariants(&self) {
         self.book.invariants();
-        assert!(self.held.is_empty() || !self.book.is_written(), "what may be said is said");
+        assert!(self.held.is_empty() || !self.book.is_written(), "no message stays deferred once the log is durable");
     }
 }
 
 marks! {
-    "config log: something is proposed to somebody who does not lead",
+    "raft: a non-leader drops a proposal",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] =
     &[&MARKS, &election::MARKS, &follower::MARKS, &leases::MARKS, &leader::MARKS, &catch_up::MARKS];

@@ -1,7 +1,8 @@
-//! What is said of whom, which word is newer, and how often it is passed on.
+//! SWIM rumours: the latest rumour about each member, rumour precedence, and retransmit counts.
 //!
-//! Words about a node compare by its rank first: by its life, its boot, and how often that boot has denied that it is gone. So who
-//! has restarted, or denied something, outranks whatever was said of him before; of one rank the worse word holds.
+//! Rumours about a node are ordered first by rank: the epoch in which its incarnation was admitted, its boot, and the
+//! number of suspicions that this boot has refuted. A restart or a refutation therefore outranks every earlier rumour.
+//! At equal rank, the worse state wins.
 
 use crate::types::id::NodeId;
 use crate::types::member_state::{Presence, Rank, Rumour};
@@ -10,31 +11,32 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Others who shorten the time of a suspect, each by less.
+/// Maximum number of confirmations that shorten a suspicion timeout. Each has less effect than the one before.
 pub(super) const CONFIRMATIONS: usize = 3;
-/// What is left of the longest time beyond the shortest, in thousandths: the logarithm of how many suspect him.
+/// The remaining fraction, in thousandths, of the span between the shortest and the longest suspicion timeout, by
+/// number of confirmations. It falls logarithmically.
 const SHARES: [u64; CONFIRMATIONS + 1] = [1_000, 500, 208, 0];
-/// So many words travel on a question or an answer.
+/// Maximum number of rumours piggybacked on one ping or ack.
 const TOLD_TOGETHER: usize = 16;
-/// How often a word is passed on, for each power of ten of members and once more: of a hundred members who each tell eleven others
-/// one misses it in six hundred times.
+/// A rumour is retransmitted this many times, multiplied by one plus the decimal logarithm of the cluster size. With a
+/// hundred members that each send it to eleven others, a member misses it about once in six hundred times.
 const TOLD_TIMES: u64 = 4;
 
-/// What is known of a node.
+/// The latest rumour about a node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Known {
     pub(super) rank: Rank,
     pub(super) presence: Presence,
-    /// How often that was passed on.
+    /// Number of times the rumour has been sent.
     told: u32,
 }
 
-/// Since when a node is suspected, and by whom.
+/// When a suspicion started, and the nodes that have raised it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Suspicion {
     pub(super) since: Instant,
     by: BTreeSet<NodeId>,
-    /// How often this node has asked him since.
+    /// Number of times this node has probed the suspect since then.
     asked: u32,
 }
 
@@ -43,23 +45,23 @@ impl Suspicion {
         Self { since, by: BTreeSet::from([by]), asked: 0 }
     }
 
-    /// Somebody has found it out as well. True if that shortens the time.
+    /// Records an independent confirmation. Returns whether it shortens the timeout.
     fn confirm(&mut self, by: NodeId) -> bool {
         self.by.len() <= CONFIRMATIONS && self.by.insert(by)
     }
 
-    /// One of those who suspect him, each in turn.
+    /// Returns one of the accusers, rotating through them as `turn` increases.
     fn named(&self, turn: u32) -> NodeId {
-        *self.by.iter().nth(turn as usize % self.by.len()).expect("somebody suspects him")
+        *self.by.iter().nth(turn as usize % self.by.len()).expect("a suspicion has at least one accuser")
     }
 
-    /// How much of the time is left that a suspect gets while nobody else suspects him, in thousandths.
+    /// Returns the remaining fraction, in thousandths, of the extra time that an unconfirmed suspicion gets.
     pub(super) fn share(&self) -> u64 {
         SHARES[(self.by.len() - 1).min(CONFIRMATIONS)]
     }
 }
 
-/// The decimal logarithm of how many members there are, in thousandths.
+/// Returns the approximate decimal logarithm of the cluster size, in thousandths.
 pub(super) fn magnitude(members: usize) -> u64 {
     u64::from(members.max(1).ilog2()) * 301
 }
@@ -67,7 +69,7 @@ pub(super) fn magnitude(members: usize) -> u64 {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rumours {
     known: BTreeMap<NodeId, Known>,
-    /// Those that were not passed on often enough yet.
+    /// Nodes whose rumours still have to be retransmitted.
     fresh: BTreeSet<NodeId>,
     pub(super) suspects: BTreeMap<NodeId, Suspicion>,
 }
@@ -77,11 +79,12 @@ impl Rumours {
         self.known.get(&node).copied().unwrap_or_default()
     }
 
-    /// Takes in a word. True if it is newer than what was known.
+    /// Applies a rumour. Returns whether it is newer than the known one.
     pub(super) fn learn(&mut self, rumour: Rumour) -> bool {
         let known = self.of(rumour.of);
         if (rumour.rank, rumour.presence) <= (known.rank, known.presence) {
-            // Whoever says something old has not heard what is newer: the answer to him tells that, however often it was told.
+            // The sender of a stale rumour has missed the newer one. Include that in the reply, even if its retransmit
+            // limit was reached.
             if (rumour.rank, rumour.presence) < (known.rank, known.presence) {
                 self.fresh.insert(rumour.of);
             }
@@ -92,7 +95,7 @@ impl Rumours {
         true
     }
 
-    /// Takes in who else suspects somebody. True if that was not known and shortens his time.
+    /// Records another accuser of a suspect. Returns whether the accuser is new and shortens the timeout.
     pub(super) fn confirm(&mut self, rumour: Rumour) -> bool {
         let known = self.of(rumour.of);
         let is_same = (rumour.rank, rumour.presence) == (known.rank, known.presence);
@@ -104,20 +107,22 @@ impl Rumours {
         is_news
     }
 
-    /// Passes a word on, however often that was done before.
+    /// Stores a rumour and queues it for gossip, resetting its retransmit count.
     pub(super) fn say(&mut self, Rumour { of, rank, presence, .. }: Rumour) {
         self.known.insert(of, Known { rank, presence, told: 0 });
         self.fresh.insert(of);
     }
 
-    /// A suspect is silent again: that is told once more. The word that he is down may have passed this node by, and comes back then.
+    /// Gossips a suspicion once more after the suspect missed another probe. If this node missed the rumour that the
+    /// suspect is down, the reply will carry it.
     pub(super) fn still_suspects(&mut self, node: NodeId) {
         if self.suspects.contains_key(&node) {
             self.fresh.insert(node);
         }
     }
 
-    /// Which suspect to ask next: the one whom this node has asked least since, and of those the first.
+    /// Returns the next suspect to probe: the one probed least often since it was suspected, and among those the
+    /// oldest.
     pub(super) fn next_suspect(&mut self) -> Option<NodeId> {
         let first = self.suspects.iter_mut().min_by_key(|(_, suspicion)| (suspicion.asked, suspicion.since));
         let (&node, suspicion) = first?;
@@ -125,12 +130,13 @@ impl Rumours {
         Some(node)
     }
 
-    /// Whether there is something that was not passed on often enough.
+    /// Returns whether any rumour still has to be retransmitted.
     pub(super) fn has_news(&self) -> bool {
         !self.fresh.is_empty()
     }
 
-    /// What to tell a node next: first what is said of itself, if that is bad; then what was told least often.
+    /// Selects the rumours to piggyback on a message to `to`: first any accusation of `to` itself, then those sent
+    /// least often.
     pub(super) fn pick(&mut self, me: NodeId, members: usize, to: NodeId) -> Vec<Rumour> {
         let accused = Some(to).filter(|&node| self.of(node).presence != Presence::Alive);
         let mut fresh: Vec<(u32, NodeId)> = self.fresh.iter().map(|&node| (self.known[&node].told, node)).collect();
@@ -139,7 +145,7 @@ impl Rumours {
         let picked: Vec<NodeId> = accused.into_iter().chain(others).take(TOLD_TOGETHER).collect();
         let enough = TOLD_TIMES * (1_000 + magnitude(members)) / 1_000;
         let tell = |of: NodeId| {
-            let known = self.known.get_mut(&of).expect("something is said of him");
+            let known = self.known.get_mut(&of).expect("a selected node has a rumour");
             known.told += 1;
             if u64::from(known.told) >= enough {
                 self.fresh.remove(&of);
@@ -149,7 +155,7 @@ impl Rumours {
         picked.into_iter().map(tell).collect()
     }
 
-    /// What is said of a node, without counting how often.
+    /// Returns the current rumour about a node, without counting it as sent.
     pub(super) fn word(&self, me: NodeId, of: NodeId) -> Rumour {
         let Known { rank, presence, told } = self.of(of);
         let by = self.suspects.get(&of).map_or(me, |suspicion| suspicion.named(told));

@@ -1,30 +1,32 @@
-//! Who is there, found out by everybody together: a view that steers and never counts.
+//! SWIM failure detection with the Lifeguard extensions. Its view only guides routing; it never affects quorums.
 //!
-//! Neighbours who look after each other. In each period a node asks one other whether it is there, everyone once in a round. Who
-//! does not answer in time is asked through a few more, since the way to him may be what is broken; and whoever is silent then
-//! is *suspected*, and everybody hears of it. A suspect who is there says so, and is believed; one who does not for long enough
-//! is *down*, until he speaks again: those who are down are asked like all others.
+//! In each protocol period a node probes one other member, visiting every member once per round. If the target does not
+//! answer in time, it is probed indirectly through a few other members, because the direct path may be what is broken.
+//! A target that stays silent becomes a *suspect*, and the suspicion is gossiped. A live suspect refutes it. One that
+//! does not refute it before the suspicion timeout is declared *down* until it answers again; down members are probed
+//! like all others.
 //!
-//! What was found travels on the questions and answers themselves, so a node has as much to do in a cluster of a thousand as in
-//! one of five. While there is news it asks a few more, and whoever is suspected, so that a denial overtakes the verdict.
-//! Questions tell how far their sender has read the changes of the cluster, too, so nobody stays behind for long.
+//! Rumours are piggybacked on pings and acks, so the load per node is the same in a cluster of a thousand as in one of
+//! five. While there are new rumours, a node also pings a few extra members and a suspect, so that a refutation arrives
+//! before the timeout. Pings also carry the sender's applied configuration epoch, so no node lags for long.
 //!
-//! A suspect has long to speak up while one alone accuses him: that one may be slow, or far away. Whoever hears of it asks him
-//! itself, and the more get no answer, the less time he has.
+//! The suspicion timeout is long while there is only one accuser, which may itself be slow or far away. Each node that
+//! hears of a suspicion probes the suspect too, and every independent confirmation shortens the timeout.
 //!
-//! | file | what it knows |
+//! | file | contents |
 //! |---|---|
-//! | rumours | what is said of whom, which word is newer, and how often it is passed on |
-//! | mod | the questions, and for how long a suspect may speak up |
+//! | rumours | the rumour about each member, rumour precedence, and retransmit counts |
+//! | mod | probes and suspicion timeouts |
 //!
-//! A node that is slow itself would suspect everybody. It notices that it gets no answers at all, or has to deny that it is gone,
-//! and gives the others more time (*local health*).
+//! A slow node would suspect every other. When a node gets no replies at all, or has to refute a suspicion about
+//! itself, it lengthens its own protocol period (Lifeguard's *local health* multiplier).
 //!
-//! State: what is known of whom; the question under way; questions asked for others; how well this node does itself.
+//! State: the rumour about each member, the current probe, the probes relayed for other nodes, and the local health
+//! score.
 //!
-//! Sources: Das, Gupta, Motivala, *SWIM* (DSN 2002); Dadgar, Phillips, Currey, *Lifeguard* (arXiv 1707.00788). memberlist#311: after
-//! all had restarted a node stayed dead, since its new word was taken for an old one: here a boot outranks all before it.
-//! foca#15: who is down has to be asked, or a cluster that was cut in two stays so.
+//! See Das, Gupta and Motivala, *SWIM* (DSN 2002), and Dadgar, Phillips and Currey, *Lifeguard* (arXiv 1707.00788). In
+//! memberlist#311, a node stayed dead after a full restart because its new rumour looked stale; here a new boot
+//! outranks all earlier ones. As foca#15 shows, down members must be probed, or a partitioned cluster never rejoins.
 
 mod gossip;
 
@@ -43,14 +45,16 @@ use alloc::vec::Vec;
 use gossip::{Known, Rumours, Suspicion};
 use serde::{Deserialize, Serialize};
 
-/// So many others are asked for somebody who does not answer.
+/// Number of members asked to probe an unresponsive target indirectly.
 const RELAYS: usize = 3;
-/// So many questions for others are remembered.
+/// Maximum number of relayed probes that are remembered.
 const RELAYED_MAX: usize = 64;
-/// While there is news, so many more are asked, so many times in a period.
+/// Number of extra members pinged while there are new rumours. This happens `GOSSIP_ROUNDS_PER_PERIOD` times per
+/// period.
 const NEWS_TO: usize = 2;
 const NEWS_TIMES: u64 = 5;
-/// Periods that a suspect has for each power of ten of members, and at least; and how many times that if nobody else suspects him.
+/// Suspicion timeout in periods per power of ten of the cluster size. The next constants are its minimum, and the
+/// factor applied while the suspicion is unconfirmed.
 const SUSPICION_PERIODS: u64 = 3;
 const SUSPICION_PERIODS_MIN: u64 = 4;
 const SUSPICION_LONGEST: u64 = 6;
@@ -58,43 +62,43 @@ const SUSPICION_LONGEST: u64 = 6;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Membership {
     rumours: Rumours,
-    /// How often this boot has denied that it is gone.
+    /// Number of suspicions that this boot has refuted.
     denials: u32,
-    /// How badly this node does itself: others get so many more periods.
+    /// Local health score: the protocol period is multiplied by one plus this value. Zero is healthy.
     health: u8,
-    /// Whom it asks next, the last first.
+    /// Members still to be probed in this round, taken from the end.
     round: Vec<NodeId>,
-    /// The last question went to a suspect, and not to whose turn it was.
+    /// Whether the last probe went to a suspect instead of the next member in the round.
     was_suspect: bool,
     probe: Option<Probe>,
-    /// Counts its questions.
+    /// Sequence number of the last ping sent.
     asked: u64,
     relayed: VecDeque<Relayed>,
 }
 
-/// The question under way.
+/// The probe in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Probe {
     of: NodeId,
     number: u64,
     began: Instant,
-    /// Others were asked as well.
+    /// Whether indirect probes were requested.
     is_relayed: bool,
     is_answered: bool,
-    /// Some of those others have said that they would.
+    /// Whether a relay has confirmed the request for an indirect probe.
     is_heard: bool,
 }
 
-/// A question that this node asks for another one.
+/// A ping that this node sent on behalf of another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Relayed {
     number: u64,
-    /// Whose question it is, and its number there.
+    /// The requesting node and its own sequence number for the probe.
     of: (NodeId, u64),
 }
 
 impl Membership {
-    /// This node as others know it.
+    /// Returns this node's current rank, which orders the rumours about it.
     fn rank(&self, shared: &NodeState) -> Rank {
         let life = shared.cluster.life(shared.me).map_or(ClusterState::FOUNDED, |life| life.admitted);
         Rank { life, boot: shared.sender.boot, denials: self.denials }
@@ -104,7 +108,7 @@ impl Membership {
         Duration::from_micros(cx.shared.config.probe_interval.as_micros() * (1 + u64::from(self.health)))
     }
 
-    /// A node that does not count yet asks nobody.
+    /// Handles a timer. A node that is not serving yet (`is_serving` is false) sends no probes.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: MembershipTimer, counts: bool) {
         match timer {
             MembershipTimer::Probe if !counts => {
@@ -114,16 +118,17 @@ impl Membership {
             MembershipTimer::Probe => self.go_on(cx),
             MembershipTimer::Suspects => self.look_at_suspects(cx),
             MembershipTimer::News if counts => self.tell_news(cx),
-            // It tells whoever asks.
+            // A node that is not serving spreads rumours only in its acks.
             MembershipTimer::News => {}
         }
     }
 
-    /// The question under way was answered, or not; then the next one.
+    /// Advances the current probe, and starts the next one when it has finished.
     fn go_on(&mut self, cx: &mut Context<'_>) {
         let (now, period) = (cx.instant(), self.period(cx));
         if let Some(Probe { of, number, began, is_relayed, is_answered, is_heard }) = self.probe.clone() {
-            // Others have had as long as he had alone. Who gets no answer has no reason to wait for the next question.
+            // The indirect probes get as long as the direct one had. An unanswered probe then ends at once, without
+            // waiting for the rest of the period.
             let end = began + if is_answered { period } else { Duration::from_micros(period.as_micros() * 2 / 3) };
             if now < end {
                 if !is_answered && !is_relayed {
@@ -132,7 +137,7 @@ impl Membership {
                 return cx.shared.timers.set(MembershipTimer::Probe, end);
             }
             if !is_answered {
-                // Who hears nobody at all should not accuse anybody in haste.
+                // If no relay replied either, this node may be the faulty one, so it slows down.
                 self.does_well(cx, is_heard);
                 self.suspect(cx, of);
             }
@@ -150,14 +155,15 @@ impl Membership {
         cx.shared.timers.set(MembershipTimer::Probe, now + third);
     }
 
-    /// A suspect, or whose turn it is: by turns, so that many suspects do not hide who else is gone.
+    /// Returns the next probe target. Suspects alternate with the regular round, so that many suspects do not delay the
+    /// detection of other failures.
     fn next(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
         let suspect = if self.was_suspect { None } else { self.rumours.next_suspect() };
         self.was_suspect = suspect.is_some();
         suspect.or_else(|| self.next_in_round(cx))
     }
 
-    /// Everybody once in each round, in an order that nobody knows.
+    /// Returns the next member of the round. Each round visits every member once, in random order.
     fn next_in_round(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         loop {
@@ -179,21 +185,21 @@ impl Membership {
         }
     }
 
-    /// Whoever is asked hears first what is said of him.
+    /// Sends a ping. Any rumour that accuses the target is included first.
     fn ask(&mut self, cx: &mut Context<'_>, node: NodeId, number: u64) {
         let rumours = self.rumours.pick(cx.shared.me, cx.shared.cluster.members_len(), node);
         cx.send(node, Body::Membership(MembershipMessage::Ping { number, rumours }));
     }
 
     fn ask_others(&mut self, cx: &mut Context<'_>, of: NodeId, number: u64) {
-        sometimes!(cx, "membership: somebody is asked through others");
-        self.probe.as_mut().expect("the caller saw it").is_relayed = true;
+        sometimes!(cx, "membership: a member is probed indirectly");
+        self.probe.as_mut().expect("the caller checked that a probe is in progress").is_relayed = true;
         for relay in some(cx, RELAYS, Some(of)) {
             cx.send(relay, Body::Membership(MembershipMessage::PingFor { number, node: of }));
         }
     }
 
-    /// There is news: others hear of it soon.
+    /// Schedules a gossip round to spread new rumours soon.
     fn spread_news(&self, cx: &mut Context<'_>) {
         let interval = cx.shared.config.probe_interval;
         if interval > Duration::ZERO && !cx.shared.timers.is_set(MembershipTimer::News) {
@@ -202,7 +208,7 @@ impl Membership {
         }
     }
 
-    /// Asks a few more, only to tell them what is new. Their answers tell what is new to them, and are no answers to anything else.
+    /// Pings a few extra members, only to exchange new rumours. Their acks do not count as answers to a probe.
     fn tell_news(&mut self, cx: &mut Context<'_>) {
         if !self.rumours.has_news() {
             return;
@@ -211,7 +217,8 @@ impl Membership {
             self.asked += 1;
             self.ask(cx, other, self.asked);
         }
-        // Words get lost, his denial among them: whoever has not heard it would call him down in the end.
+        // Messages can be lost, including the refutation. Ask a suspect directly, or this node would eventually declare
+        // it down.
         if let Some(suspect) = self.rumours.next_suspect() {
             self.asked += 1;
             let rumours = vec![self.rumours.word(cx.shared.me, suspect)];
@@ -244,13 +251,14 @@ impl Membership {
             MembershipMessage::Ack { number, rumours } => {
                 self.hear(cx, rumours);
                 if let Some(at) = self.relayed.iter().position(|relayed| relayed.number == number) {
-                    let Relayed { of: (asker, number), .. } = self.relayed.remove(at).expect("found just now");
+                    let Relayed { of: (asker, number), .. } =
+                        self.relayed.remove(at).expect("the index was just found");
                     let rumours = self.rumours.pick(cx.shared.me, cx.shared.cluster.members_len(), asker);
                     return cx.send(asker, Body::Membership(MembershipMessage::Ack { number, rumours }));
                 }
                 if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == number && !probe.is_answered) {
                     probe.is_answered = true;
-                    sometimes!(cx, probe.is_relayed, "membership: somebody answers late, or through others");
+                    sometimes!(cx, probe.is_relayed, "membership: a probe is answered late or indirectly");
                     self.does_well(cx, true);
                 }
             }
@@ -263,7 +271,7 @@ impl Membership {
             true => before.saturating_sub(1),
             false => (before + 1).min(cx.shared.config.local_health_max),
         };
-        sometimes!(cx, self.health > before, "membership: a node does badly itself");
+        sometimes!(cx, self.health > before, "membership: a node's local health worsens");
     }
 
     fn hear(&mut self, cx: &mut Context<'_>, rumours: Vec<Rumour>) {
@@ -276,14 +284,15 @@ impl Membership {
         }
     }
 
-    /// Somebody says that this node is gone: it denies that, above whatever was said.
+    /// Handles a rumour about this node. If it is an accusation, refutes it with a higher rank.
     fn hear_of_itself(&mut self, cx: &mut Context<'_>, said: Rumour) {
         if said.presence == Presence::Alive {
             return;
         }
-        // Of an earlier boot it may be true: then whoever says so has not heard of this one.
+        // An accusation of lower rank, such as one about an earlier boot, is already outranked and needs no new
+        // refutation.
         if said.rank >= self.rank(cx.shared) {
-            sometimes!(cx, "membership: a node denies that it is gone");
+            sometimes!(cx, "membership: a node refutes a suspicion about itself");
             self.denials = said.rank.denials.max(self.denials).saturating_add(1);
             self.does_well(cx, false);
         }
@@ -322,7 +331,7 @@ impl Membership {
         }
     }
 
-    /// This node has heard nothing of somebody, whoever asked.
+    /// Suspects `node` after both its direct and indirect probes went unanswered.
     fn suspect(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Known { rank, presence, .. } = self.rumours.of(node);
         if presence != Presence::Down {
@@ -334,7 +343,7 @@ impl Membership {
         }
     }
 
-    /// Whoever was suspected for long enough is down.
+    /// Declares down every suspect whose timeout has expired, and sets the timer for the next.
     fn look_at_suspects(&mut self, cx: &mut Context<'_>) {
         let now = cx.instant();
         while let Some((node, until)) = self.first_suspect(cx) {
@@ -346,11 +355,11 @@ impl Membership {
         }
     }
 
-    /// Whose time is over first: the more suspect him, the sooner.
+    /// Returns the suspect whose timeout expires first, with that deadline. Each confirmation shortens the timeout.
     fn first_suspect(&self, cx: &Context<'_>) -> Option<(NodeId, Instant)> {
         let thousandths = SUSPICION_PERIODS * gossip::magnitude(cx.shared.cluster.members_len());
         let shortest = self.period(cx).as_micros() * thousandths.max(SUSPICION_PERIODS_MIN * 1_000) / 1_000;
-        // Nobody can confirm it where there are hardly any others.
+        // A very small cluster has too few members to confirm a suspicion, so use the shortest timeout.
         let is_small = cx.shared.cluster.members_len() <= 2 + gossip::CONFIRMATIONS;
         let until = |suspicion: &Suspicion| {
             let share = if is_small { 0 } else { suspicion.share() };
@@ -361,13 +370,19 @@ impl Membership {
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
         let is_on = shared.config.probe_interval > Duration::ZERO;
-        assert!(!is_on || shared.timers.is_set(MembershipTimer::Probe), "the next question will come");
+        assert!(
+            !is_on || shared.timers.is_set(MembershipTimer::Probe),
+            "the probe timer must be set while failure detection is enabled"
+        );
         let is_watched = || shared.timers.is_set(MembershipTimer::Suspects);
-        assert!(self.rumours.suspects.is_empty() || is_watched(), "no suspect is forgotten");
+        assert!(
+            self.rumours.suspects.is_empty() || is_watched(),
+            "the suspicion timer must be set while there are suspects"
+        );
     }
 }
 
-/// So many others that are there, drawn by chance, and not this one.
+/// Returns up to `count` random reachable members, excluding this node and `except`.
 fn some(cx: &mut Context<'_>, count: usize, but: Option<NodeId>) -> Vec<NodeId> {
     let me = cx.shared.me;
     let there = |node: &NodeId| *node != me && Some(*node) != but && cx.shared.liveness.reachable(*node);
@@ -381,11 +396,11 @@ fn some(cx: &mut Context<'_>, count: usize, but: Option<NodeId>) -> Vec<NodeId> 
 }
 
 marks! {
-    "membership: a node denies that it is gone",
-    "membership: a node does badly itself",
-    "membership: somebody answers late, or through others",
-    "membership: somebody is asked through others",
+    "membership: a node refutes a suspicion about itself",
+    "membership: a node's local health worsens",
+    "membership: a probe is answered late or indirectly",
+    "membership: a member is probed indirectly",
 }
 
-/// The tables of marks of this folder.
+/// The coverage tables of this module.
 pub(crate) const TABLES: &[&Marks] = &[&MARKS];

@@ -1,6 +1,6 @@
-//! A tree in memory: the whole of a store without a log, and the model of every other tree.
+//! In-memory tree: the storage of a store without a log, and the reference model for other trees.
 //!
-//! Ranges are shared between clones until one of them changes, so a clone costs as much as there are ranges.
+//! Ranges are copy-on-write, so the cost of a clone is proportional to the number of ranges.
 
 use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{StoreError, StoreOp, StoreOutcome};
@@ -12,48 +12,48 @@ use bytes::Bytes;
 use core::ops::Bound;
 use serde::{Deserialize, Serialize};
 
-/// See the module's page.
+/// An in-memory [`Tree`]. See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapTree {
     ranges: BTreeMap<RowRange, Shared<BTreeMap<Bytes, RowValue>>>,
     applied: LogPosition,
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     keys: u64,
 }
 
 impl MapTree {
-    /// What a row holds.
+    /// Returns the value of a row.
     pub fn value(&self, row: &Row) -> Option<&RowValue> {
         self.ranges.get(&row.range)?.get(&row.key)
     }
 
-    /// The rows of a range, in order.
+    /// Returns the rows of a range in key order.
     pub fn rows(&self, range: RowRange) -> impl Iterator<Item = (&Bytes, &RowValue)> {
         self.ranges.get(&range).into_iter().flat_map(|rows| rows.iter())
     }
 
-    /// The rows of a kind, in order.
+    /// Returns all rows of a kind in order.
     pub fn of_kind(&self, kind: RowKind) -> impl Iterator<Item = (RowRange, &Bytes, &RowValue)> {
         let ranges = self.ranges.range(RowRange::own(kind)..).take_while(move |(range, _)| range.kind == kind);
         ranges.flat_map(|(range, rows)| rows.iter().map(|(key, value)| (*range, key, value)))
     }
 
-    /// How many rows of a kind there are.
+    /// Returns the number of rows of a kind.
     pub fn count(&self, kind: RowKind) -> usize {
         self.of_kind(kind).count()
     }
 
-    /// How many keys have a value.
+    /// The number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The position that it stands for.
+    /// Returns the last applied log position.
     pub fn applied(&self) -> LogPosition {
         self.applied
     }
 
-    /// Takes in a batch.
+    /// Applies a batch.
     pub fn change(&mut self, batch: TreeBatch) {
         assert!(batch.applied >= self.applied, "batches are applied in log order");
         for (Row { range, key }, value) in batch.rows {
@@ -67,7 +67,7 @@ impl MapTree {
         self.keys = self.keys.saturating_add_signed(batch.keys_more);
     }
 
-    /// See [`super::carry_out`].
+    /// Executes an operation synchronously, without a log.
     pub fn carry_out(&mut self, op: StoreOp) -> StoreOutcome {
         super::carry_out(self, op)
     }

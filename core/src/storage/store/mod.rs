@@ -1,24 +1,22 @@
-//! A node's storage: the log first, then the tree; used by hosts, not by protocols.
+//! Node storage: a write-ahead log (WAL) in front of a sorted tree. Used by hosts, not by the protocols.
 //!
-//! An entry goes into the ledger before the goods go on the shelf, and the customer is served from the shelf alone.
-//! [`Store::submit`] puts an operation's *operand* into the log, as one record. Once its batch is durable, and in log
-//! order, [`Store::committed`] carries out the steps on what the tree holds, writes the results and the position that
-//! they stand for in one tree batch, and only then reports the end. Reads and scans see applied rows only, so what a node
-//! shows is durable.
+//! [`Store::submit`] appends an operation to the log as one record. Once its batch is durable, [`Store::committed`]
+//! applies the operations in log order, writes the results and their log position to the tree in one batch, and only
+//! then reports completion. Reads and scans see only applied rows, so everything a node returns is durable.
 //!
-//! | file      | what it knows                                                                     |
-//! |-----------|-----------------------------------------------------------------------------------|
-//! | `tree`    | what is asked of the sorted table below the log, and how a range is cut in pieces |
-//! | `step`    | what steps do to rows: the one place                                              |
-//! | `operand` | an operation as a record of the log                                               |
-//! | `replay`  | recovery                                                                          |
-//! | `map`     | a tree in memory, which is also a store without a log                             |
+//! | file | contents |
+//! |---|---|
+//! | `tree` | the interface to the sorted tree, and how scans are paginated |
+//! | `step` | the only implementation of each step's effect on rows |
+//! | `operand` | the encoding of an operation as a log record |
+//! | `replay` | recovery |
+//! | `map` | an in-memory tree, also usable as a store without a log |
 //!
-//! State: the log, the tree, and what waits for its batch. Recovery asks the tree how far it had come and replays the log
-//! from there.
+//! State: the log, the tree, and the operations waiting for their batch. Recovery reads the tree's flushed position and
+//! replays the log from there.
 //!
-//! What the log reports as lost acknowledged state is handed on in [`Opened::lost`]: whoever opened the store decides,
-//! and until nodes can rejoin the answer is to stay out.
+//! If the log has lost acknowledged state, [`Opened::lost`] reports it and the caller decides what to do. The node must
+//! not serve from that disk.
 
 mod map;
 mod operand;
@@ -46,32 +44,33 @@ use replay::Replay;
 use serde::{Deserialize, Serialize};
 use step::Changes;
 
-/// What opening a store found.
+/// The result of recovering a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "a loss that nobody looks at is a silent loss"]
+#[must_use = "check `lost`, or data loss goes unnoticed"]
 pub struct Opened {
-    /// The facts to recover the node from.
+    /// The durable node state to recover from.
     pub facts: DurableState,
-    /// Where the log ends.
+    /// The last position in the log.
     pub recovered: LogPosition,
-    /// How many records were replayed.
+    /// Number of records replayed.
     pub replayed: u64,
-    /// Acknowledged state that cannot be read any more. Unless empty, this disk counts as lost: start blank.
+    /// Acknowledged state that is no longer readable. If this is not empty, treat the disk as lost and start with empty
+    /// state.
     pub lost: Vec<Lost>,
-    /// A torn tail was cut; nothing in it had been acknowledged.
+    /// The torn tail that was truncated, if any. It contained nothing acknowledged.
     pub cut: Option<wal::Cut>,
 }
 
-/// Why a store could not be opened. Nothing that was readable before has been changed.
+/// An error while opening a store. Data that was readable before is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenError {
-    /// The log could not.
+    /// The log could not be opened.
     Log(wal::OpenError),
-    /// The tree could not, or refused the replay.
+    /// The tree could not be opened, or failed during replay.
     Tree(StoreError),
-    /// A record of the log is whole but not one of ours: another version wrote it.
+    /// A log record is intact but cannot be decoded: another version wrote it.
     Record {
-        /// Where it stands.
+        /// The record's position in the log.
         position: LogPosition,
     },
 }
@@ -79,39 +78,36 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Log(error) => write!(f, "the log cannot be opened: {error}"),
-            Self::Tree(error) => write!(f, "the tree cannot be opened: {error}"),
+            Self::Log(error) => write!(f, "cannot open the log: {error}"),
+            Self::Tree(error) => write!(f, "cannot open the tree: {error}"),
             Self::Record { position } => {
-                write!(
-                    f,
-                    "record {position} of the log is not of a kind this version knows: was it written by a newer one?"
-                )
+                write!(f, "log record {position} has an unknown format; it may have been written by a newer version")
             }
         }
     }
 }
 impl core::error::Error for OpenError {}
 
-/// The disk or the tree failed: nothing more is acknowledged, and the node must recover from its disk.
+/// The disk or the tree failed. No further writes are acknowledged, and the node must recover from its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped;
 
 impl fmt::Display for Stopped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the disk failed while writing: nothing more is acknowledged until the node recovers from it")
+        f.write_str("a disk write failed; no further writes are acknowledged until the node recovers from its disk")
     }
 }
 impl core::error::Error for Stopped {}
 
-/// See the module's page.
+/// A write-ahead log and the tree it is applied to. See the module documentation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Store<T> {
     log: Log,
     tree: T,
-    /// What the tree stands for.
+    /// The last log position applied to the tree.
     applied: LogPosition,
     waiting: VecDeque<Waiting>,
-    /// There is no room for what would take some.
+    /// The disk is full, so writes that need space are rejected.
     is_full: bool,
     reached: Reached,
 }
@@ -124,10 +120,10 @@ struct Waiting {
 }
 
 impl<T: Tree> Store<T> {
-    /// Recovers from what a disk and a tree hold.
+    /// Recovers a store from the log on `disk` and from `tree`.
     ///
     /// # Errors
-    /// [`OpenError`]; try again, or count the disk as lost.
+    /// Returns [`OpenError`] if recovery fails. Retry, or treat the disk as lost.
     pub fn open<D: Disk + ?Sized>(disk: &mut D, tree: T, options: wal::Options) -> Result<(Self, Opened), OpenError> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
         let mut replay = Replay::new(tree, applied);
@@ -135,24 +131,25 @@ impl<T: Tree> Store<T> {
             Log::open(disk, options, applied, &mut |record| replay.record(record)).map_err(OpenError::Log)?;
         let (tree, applied, mut reached) = replay.finish()?;
         let wal::Recovered { last, records, lost, cut } = recovered;
-        sometimes!(reached, records > 0 && last.0 > records, "store: a replay behind what the tree has");
+        sometimes!(reached, records > 0 && last.0 > records, "store: replay starts after the tree's flushed position");
         sometimes!(reached, records == 0 && last > LogPosition::ZERO, "store: nothing to replay");
         let facts = facts(&tree).map_err(OpenError::Tree)?;
         let opened = Opened { facts, recovered: last, replayed: records, lost, cut };
         Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached }, opened))
     }
 
-    /// Asks for an operation. A read or scan ends at once; everything else ends in [`Self::committed`].
+    /// Submits an operation. Reads, scans and writes that are not logged return their outcome immediately. All other
+    /// writes complete in [`Self::committed`].
     ///
     /// # Panics
-    /// When the steps of an operation lie in two partitions, or do not fit the kinds of their rows.
+    /// Panics if the steps of an operation span two partitions, or do not match the kinds of their rows.
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let steps = match op {
             StoreOp::Read { row } => return Some(read(&self.tree, &row)),
             StoreOp::Scan { range, after, bytes_max } => {
                 return Some(scan(&self.tree, range, after.as_ref(), bytes_max, self.applied()));
             }
-            // The log has stopped: the host is about to recover this node.
+            // The log has stopped, and the host is about to recover this node.
             StoreOp::Apply { .. } if self.log.is_stopped() => {
                 return Some(StoreOutcome::Failed { error: StoreError::Io });
             }
@@ -160,13 +157,13 @@ impl<T: Tree> Store<T> {
         };
         if self.is_full {
             let grows = steps.iter().any(takes_room);
-            sometimes!(self.reached, !grows, "store: a full disk takes a deletion or a row of the node's own");
+            sometimes!(self.reached, !grows, "store: a full disk accepts a deletion or a node-local row");
             if let Some(done) = grows.then(|| held_already(&self.tree, &steps)).flatten() {
-                sometimes!(self.reached, "store: a full disk has what it is to store");
+                sometimes!(self.reached, "store: a full disk acknowledges a write it already has");
                 return Some(StoreOutcome::Applied { done, at: self.applied });
             }
             if grows {
-                sometimes!(self.reached, "store: a full disk refuses a write before it is logged");
+                sometimes!(self.reached, "store: a full disk rejects a write before logging it");
                 return Some(StoreOutcome::Failed { error: StoreError::Full });
             }
         }
@@ -175,14 +172,16 @@ impl<T: Tree> Store<T> {
         None
     }
 
-    /// How these steps end where the tree holds already, durably, all that they bring: such a write needs no log. `None` for
-    /// any other.
+    /// Returns the outcome of `steps` if the tree already holds all of their data durably, so that nothing needs to be
+    /// logged. Otherwise returns `None`.
     pub fn holds(&self, steps: &Several<Step>) -> Option<StoreOutcome> {
         held_already(&self.tree, steps).map(|done| StoreOutcome::Applied { done, at: self.applied })
     }
 
-    /// There is no room any more, or there is some again. Meanwhile what would take room is refused and never happens;
-    /// reads, deletions and the node's own rows go on, or a full node could neither be emptied nor keep its promises.
+    /// Sets whether the disk is full. While it is, writes that need space are rejected and have no effect.
+    ///
+    /// Reads, deletions and writes to node-local rows continue. Otherwise a full node could neither free space nor
+    /// persist its protocol state.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
         if !is_full {
@@ -190,41 +189,42 @@ impl<T: Tree> Store<T> {
         }
     }
 
-    /// Whether writes are refused for want of room.
+    /// Returns whether writes are rejected because the disk is full.
     pub fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// One batch of everything that waits: see [`Log::seal`].
+    /// Seals all waiting operations into one batch. See [`Log::seal`].
     pub fn seal(&mut self) -> Option<Batch> {
         self.log.seal()
     }
 
-    /// A batch that proves the newest one durable, when the log has been idle: see [`Log::seal_mark`].
+    /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`Log::seal_mark`].
     pub fn seal_mark(&mut self) -> Option<Batch> {
         self.log.seal_mark()
     }
 
-    /// Whether [`Self::seal_mark`] has something to prove.
+    /// Returns whether a commit marker is due. See [`Self::seal_mark`].
     pub fn mark_due(&self) -> bool {
         self.log.mark_due()
     }
 
-    /// A segment to make ahead of need: see [`Log::prepare`].
+    /// Returns a segment to preallocate, if one is needed. See [`Log::prepare`].
     pub fn prepare(&mut self) -> Option<Prepare> {
         self.log.prepare()
     }
 
-    /// The end of a preparation: see [`Log::prepared`].
+    /// Reports the result of a segment preallocation. See [`Log::prepared`].
     pub fn prepared(&mut self, result: Result<(), DiskError>) -> Prepared {
         self.log.prepared(result)
     }
 
-    /// The batch in flight has ended. What it made durable is applied; every operation that ended with it, either way,
-    /// is appended to `ended` in the order of the log.
+    /// Handles completion of the batch in flight and applies the operations it made durable. Appends each finished
+    /// operation, successful or not, to `completed` in log order.
     ///
     /// # Errors
-    /// [`Stopped`]: nothing is appended, nothing may be acknowledged, recover from the disk.
+    /// Returns [`Stopped`] if the disk or the tree failed. The caller must acknowledge nothing and recover from the
+    /// disk.
     pub fn committed(
         &mut self,
         batch: BatchId,
@@ -235,7 +235,11 @@ impl<T: Tree> Store<T> {
             Committed::Synced(position) => self.apply(position, ended),
             Committed::Refused(synced) => {
                 assert!(self.waiting.front().is_none_or(|waiting| waiting.position > synced));
-                sometimes!(self.reached, self.waiting.len() > 1, "store: a full disk refuses several at once");
+                sometimes!(
+                    self.reached,
+                    self.waiting.len() > 1,
+                    "store: a full disk rejects multiple operations at once"
+                );
                 self.refuse(StoreError::Full, ended);
                 Ok(())
             }
@@ -243,13 +247,13 @@ impl<T: Tree> Store<T> {
         }
     }
 
-    /// Nothing more will be written: every operation that waits ends, and nobody knows whether it happened. For a host
-    /// that goes on reading after [`Stopped`].
+    /// Fails every waiting operation with an indeterminate outcome, because nothing more will be written. For a host
+    /// that keeps serving reads after [`Stopped`].
     pub fn give_up(&mut self, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
         self.refuse(StoreError::Io, ended);
     }
 
-    /// Ends everything that waits. What a read wrote back and is held already is held all the same.
+    /// Fails all waiting operations, except write-backs from reads whose data is already stored.
     fn refuse(&mut self, error: StoreError, ended: &mut Vec<(StoreToken, StoreOutcome)>) {
         for Waiting { token, steps, .. } in core::mem::take(&mut self.waiting) {
             ended.push((token, self.holds(&steps).unwrap_or(StoreOutcome::Failed { error })));
@@ -259,8 +263,8 @@ impl<T: Tree> Store<T> {
     fn apply(&mut self, synced: LogPosition, ended: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Stopped> {
         let count = self.waiting.iter().take_while(|waiting| waiting.position <= synced).count();
         if count == 0 {
-            // A mark: nothing to apply, and the tree's own position may stay behind.
-            sometimes!(self.reached, "store: a batch without records");
+            // The batch is only a commit marker. There is nothing to apply, and the tree's position may lag.
+            sometimes!(self.reached, "store: a batch has no records");
             return Ok(());
         }
         let (mut changes, mut before) = (Changes::default(), self.applied);
@@ -270,66 +274,66 @@ impl<T: Tree> Store<T> {
             let outcome = step::outcome(&self.tree, &mut changes, steps, position);
             ended.push((token, outcome));
         }
-        sometimes!(self.reached, !self.waiting.is_empty(), "store: more waits behind the batch");
+        sometimes!(self.reached, !self.waiting.is_empty(), "store: more operations wait behind the committed batch");
         self.reached.join(changes.take_reached());
         self.tree.apply(changes.take(synced)).map_err(|_| Stopped)?;
         self.applied = synced;
         Ok(())
     }
 
-    /// The tree has everything up to `applied` durably: the log gives up what nobody needs any more. Returns segments
-    /// for the host to delete.
+    /// Releases the log up to `applied`, which the tree has flushed durably. Returns the segments for the host to
+    /// delete.
     pub fn flushed(&mut self, applied: LogPosition) -> Vec<SegmentId> {
         self.log.release(applied)
     }
 
-    /// The rare branches of store and log since this was asked last.
+    /// Returns the coverage points that the store and the log reached since the last call.
     pub fn take_reached(&mut self) -> Reached {
         let mut reached = self.reached.take();
         reached.join(self.log.take_reached());
         reached
     }
 
-    /// The position that reads and scans see: what was applied last.
+    /// Returns the last applied position, which is what reads and scans see.
     pub fn applied(&self) -> LogPosition {
         self.applied
     }
 
-    /// How much of the log is durable, as peers are told.
+    /// Returns the durable log position, as advertised to peers.
     pub fn synced(&self) -> LogPosition {
         self.log.synced()
     }
 
-    /// The segments of the log that a restart reads.
+    /// Returns the log segments that recovery would read.
     pub fn segments(&self) -> impl Iterator<Item = SegmentId> {
         self.log.segments()
     }
 
-    /// Bytes of the log that are not released.
+    /// Returns the number of log bytes not yet released.
     pub fn log_bytes(&self) -> u64 {
         self.log.bytes_held()
     }
 
-    /// Bytes of operands that wait for a batch.
+    /// Returns the size in bytes of the encoded operations waiting for a batch.
     pub fn bytes_waiting(&self) -> u64 {
         self.log.bytes_waiting()
     }
 
-    /// The tree, for reading.
+    /// Returns the tree for reading.
     pub fn tree(&self) -> &T {
         &self.tree
     }
 
-    /// The tree, for its host's own upkeep (flushes); never for writing records.
+    /// Returns the tree for maintenance by the host, such as flushes. Never use it to write records.
     pub fn tree_mut(&mut self) -> &mut T {
         &mut self.tree
     }
 }
 
-/// The facts that a tree holds, and what it has lost: what a node recovers from.
+/// Loads the state a node recovers from: the facts stored in `tree` and the rows it has lost.
 ///
 /// # Errors
-/// [`StoreError`]: a row cannot be read, or holds no fact.
+/// Returns [`StoreError`] if a row cannot be read or does not contain a fact.
 pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
     let mut facts = DurableState { lost: tree.lost(), ..DurableState::default() };
     for kind in [RowKind::Fact, RowKind::Config] {
@@ -349,8 +353,8 @@ pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
     Ok(facts)
 }
 
-/// What these merges come to where all that they bring is held already: they take no room then, and reads that write back
-/// what they found go on.
+/// Returns the results of `steps` if all of them are merges whose data is already stored. Such merges need no space, so
+/// reads that write back their result keep working on a full disk.
 fn held_already<T: Tree + ?Sized>(tree: &T, steps: &Several<Step>) -> Option<Several<Done>> {
     let held = |step: &Step| {
         let Step::Merge { row, record } = step else { return None };
@@ -378,7 +382,7 @@ fn takes_room(step: &Step) -> bool {
     }
 }
 
-/// Carries out an operation here and now, as a store without a log does: it has ended when this returns.
+/// Executes an operation synchronously on `tree`, without a log.
 pub fn carry_out<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     let applied = match tree.cut() {
         Ok(applied) => applied,
@@ -423,19 +427,19 @@ fn scan<T: Tree + ?Sized>(
 
 marks! {
     behind wal::RECOVERY_MARKS;
-    "store: a batch without records",
+    "store: a batch has no records",
     "store: a deletion replaces a value",
-    "store: a key has too many values for one more",
-    "store: a full disk has what it is to store",
-    "store: a full disk refuses a write before it is logged",
-    "store: a full disk refuses several at once",
-    "store: a full disk takes a deletion or a row of the node's own",
+    "store: a put exceeds the sibling limit",
+    "store: a full disk acknowledges a write it already has",
+    "store: a full disk rejects a write before logging it",
+    "store: a full disk rejects multiple operations at once",
+    "store: a full disk accepts a deletion or a node-local row",
     "store: a merge changes nothing",
-    "store: a put stands beside others",
-    "store: a replay behind what the tree has",
-    "store: more waits behind the batch",
+    "store: a put creates a sibling",
+    "store: replay starts after the tree's flushed position",
+    "store: more operations wait behind the committed batch",
     "store: nothing to replay",
-    "store: two writes of a key in one batch",
-    "store: values that have ended are taken away",
-    "store: what was lost is written off",
+    "store: one batch writes a key twice",
+    "store: expired values are removed",
+    "store: lost rows are written off",
 }

@@ -1,25 +1,26 @@
-//! An operation as one record of the log, and back. All integers little-endian, but for the ranges:
+//! Encoding of a storage operation as one log record. Integers are little-endian, except in ranges.
 //!
 //! ```text
-//! record   steps, one behind the other, at least one
+//! record   one or more steps
 //! step     1 | row | length u32 | record                     merge
 //!          2 | row | length u32 | bytes                      put
 //!          3 | row                                           delete
 //!          4 | range | bytes_max u32 | 0, or 1 and a key     delete range
 //!          5 | length u32 | a `Fact`, postcard               fact
 //!          6 | row | values_max u16 | bytes_max u32 | length u32 | context | length u32 | record
-//!                                                          mint
-//!          7 ...                                           the same by somebody who stands in for homes
+//!                                                            mint (assign a dot)
+//!          7 | same as 6                                     mint on a fallback replica
 //!          8 | range | by u64 | bytes_max u32                expire
 //!          9 | range | after u64 | up_to u64                 settle
-//!          10 | length u32 | a `WrittenOff`, postcard         write off
+//!          10 | length u32 | a `WrittenOff`, postcard        write off
 //! row      range | key
 //! range    kind u8 | group u16 | partition u16, big-endian
 //! key      length u16 | bytes
 //! ```
 //!
-//! The record's label names kind, group and partition, so that damage can say what it took. One that has anything of the
-//! node's own rows is labelled as that, for that is the worse loss.
+//! Each record is labelled with a row kind, group and partition, so that recovery can report what a corrupt record
+//! contained. A record that touches any node-local row is labelled as node-local, because that is the more serious
+//! loss.
 
 use crate::io::storage_op::{Fact, Step};
 use crate::storage::wal::Log;
@@ -41,13 +42,13 @@ const MINT_ALONE: u8 = 7;
 const EXPIRE: u8 = 8;
 const SETTLE: u8 = 9;
 const WRITE_OFF: u8 = 10;
-/// What a step has at most beside keys and values: kind, range, lengths, and the head of a record.
+/// Upper bound on the size of a step apart from keys and values: tag, range, lengths and record header.
 const HEAD_BYTES: usize = 48;
 
-/// Puts an operation into the log. Values are shared with what brought them, not copied.
+/// Appends an operation to the log. Values share their buffers with the caller and are not copied.
 ///
 /// # Panics
-/// When a step is of another partition than the one before, or its row of a kind that it does not fit.
+/// Panics if the steps span two partitions, or if a step does not match the kind of its row.
 pub(super) fn append(log: &mut Log, steps: &Several<Step>) -> LogPosition {
     let label = label(steps).number();
     if steps.more.is_empty() {
@@ -71,24 +72,26 @@ fn label(steps: &Several<Step>) -> Label {
     for step in steps.iter() {
         match step {
             Step::Merge { row, .. } | Step::Mint { row, .. } => {
-                assert!(row.range.kind.holds_records(), "only records merge");
+                assert!(row.range.kind.holds_records(), "merges apply only to rows that hold records");
             }
-            Step::Put { row, .. } => assert!(!row.range.kind.holds_records(), "records are merged, not put"),
-            Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "nothing else ends"),
-            Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "nothing else has updates"),
+            Step::Put { row, .. } => {
+                assert!(!row.range.kind.holds_records(), "a row that holds records must be merged, not put")
+            }
+            Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "only data rows expire"),
+            Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "only chain rows hold updates"),
             Step::Delete { .. } | Step::DeleteRange { .. } | Step::Fact(_) | Step::WriteOff(_) => {}
         }
     }
     assert!(
         !steps.more.iter().any(|step| matches!(step, Step::WriteOff(_))),
-        "what reads what is left comes behind it"
+        "a write-off must be the first step, so that the other steps can read the remaining rows"
     );
     for range in steps.more.iter().map(Step::range) {
         if range.kind.is_own() {
             label = range;
         } else if !label.kind.is_own() {
             let is_same = (range.group, range.partition) == (label.group, label.partition);
-            assert!(is_same, "the steps of one operation lie in one partition");
+            assert!(is_same, "the steps of an operation must be in one partition");
         }
     }
     Label(label)
@@ -111,7 +114,7 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             let context = CausalContext::of(seen.clone()).to_bytes();
             out.put_u32_le(context.len() as u32);
             out.put_slice(&context);
-            // Its version and content are written as those of a record that is nothing else.
+            // Encode the version and content as a plain last-write-wins record.
             let expiry = ends.map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
             let record = Record::stamped(*version, content.clone()).ending(expiry);
             out.put_u32_le(record.encoded_bytes() as u32);
@@ -151,7 +154,7 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             tail = Some(fact);
         }
         Step::WriteOff(off) => {
-            let off = postcard::to_allocvec(off).expect("it is plain data");
+            let off = postcard::to_allocvec(off).expect("serializing plain data cannot fail");
             out.put_u8(WRITE_OFF);
             out.put_u32_le(off.len() as u32);
             tail = Some(off.into());
@@ -168,12 +171,12 @@ fn begin(out: &mut BytesMut, kind: u8, row: &Row) {
 }
 
 fn put_key(out: &mut BytesMut, key: &Bytes) {
-    assert!(key.len() <= Row::KEY_BYTES_MAX, "rows bound their keys");
+    assert!(key.len() <= Row::KEY_BYTES_MAX, "row keys have a bounded length");
     out.put_u16_le(key.len() as u16);
     out.put_slice(key);
 }
 
-/// The operation of a record; `None` if it is none of ours.
+/// Decodes a log record. Returns `None` if the format is not recognized.
 pub(super) fn decode(mut bytes: Bytes) -> Option<Several<Step>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
@@ -187,7 +190,7 @@ fn decode_step(bytes: &mut Bytes) -> Option<Step> {
     Some(match kind {
         MERGE => {
             let row = take_row(bytes)?;
-            // Copied: it outlives the read buffer that it is a slice of.
+            // Copy the value, because it outlives the read buffer.
             Step::Merge { row, record: Record::decode(take_value(bytes)?)?.detached(usize::MAX) }
         }
         MINT | MINT_ALONE => {
@@ -308,7 +311,7 @@ mod tests {
             let bytes = bytes_of(&steps);
             assert_eq!(decode(bytes.clone()), Some(steps.clone()));
             for length in 0..bytes.len() {
-                // A prefix may be whole steps; never is it as many.
+                // A prefix may decode to complete steps, but never to all of them.
                 let count = decode(bytes.slice(..length)).map_or(0, |steps| steps.count());
                 assert!(count < steps.count(), "{length} of {} bytes", bytes.len());
             }

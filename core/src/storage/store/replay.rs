@@ -1,7 +1,7 @@
-//! Recovery: the records behind the tree's cut are applied to it once more.
+//! WAL replay: reapplies the log records after the tree's flushed position.
 //!
-//! A replay begins exactly behind the cut and goes through the same function as the first run, so every operation finds
-//! what it found then and does what was reported then, also those that are not idempotent.
+//! Replay starts exactly after that position and runs the same code as the original execution. Every operation
+//! therefore sees the same state and has the result that was originally reported, even if it is not idempotent.
 
 use super::step::{self, Changes};
 use super::{OpenError, Tree, operand};
@@ -10,7 +10,7 @@ use crate::storage::wal;
 use crate::types::coverage::Reached;
 use crate::types::id::LogPosition;
 
-/// Replayed records are applied in steps of so many, to bound what recovery holds.
+/// Number of replayed records per tree batch. Bounds memory use during recovery.
 const REPLAY_STEP: usize = 1_024;
 
 pub(super) struct Replay<T> {
@@ -18,8 +18,8 @@ pub(super) struct Replay<T> {
     changes: Changes,
     applied: LogPosition,
     failed: Option<OpenError>,
-    /// A record is missing. What comes behind it is not applied: the tree would then stand for a position whose records
-    /// it does not have, and the next opening would find nothing missing.
+    /// A record is missing. Later records are not applied: the tree would claim a position whose records it does not
+    /// have, and the next recovery would not detect the gap.
     holed: bool,
     steps: usize,
 }
@@ -43,7 +43,8 @@ impl<T: Tree> Replay<T> {
             self.failed.get_or_insert(OpenError::Tree(error));
         }
         match step::apply(&self.tree, &mut self.changes, steps) {
-            // What it would change is lost here, and stays refused: it changes nothing, as it would have in the first run.
+            // The affected rows are lost and stay unreadable. The operation has no effect, as it would in normal
+            // execution.
             Ok(_) | Err(StoreError::Corrupt) => {}
             Err(error) => {
                 self.failed.get_or_insert(OpenError::Tree(error));
@@ -64,7 +65,7 @@ impl<T: Tree> Replay<T> {
         }
     }
 
-    /// The end of the log: the tree, the position that it stands for, and the rare branches on the way.
+    /// Finishes the replay. Returns the tree, its applied position and the coverage points reached.
     pub(super) fn finish(mut self) -> Result<(T, LogPosition, Reached), OpenError> {
         self.flush();
         match self.failed {

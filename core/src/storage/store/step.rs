@@ -1,10 +1,10 @@
-//! What the steps of an operation do to rows: one pure function, for every store there is.
+//! Step execution: one pure function that defines the effect of an operation on rows.
 //!
-//! A bookkeeper's scratch pad. Steps read what the tree holds and what is on the pad already, and write on the pad alone;
-//! the pad becomes one batch of the tree. A log's recovery and its first run, a store in memory, a simulated one and a
-//! search through all schedules go through here, so none of them can have an opinion of its own about a merge.
+//! Steps read through a write buffer to the tree, and write only to the buffer. The buffer then becomes one tree batch.
+//! Normal execution, WAL replay, the in-memory store, the simulator and the exhaustive search all use this code, so
+//! they cannot disagree about a merge.
 //!
-//! An operation whose third step fails has done nothing: what its first two wrote is wiped off.
+//! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
 use super::MARKS;
 use super::tree::{Piece, Tree, TreeBatch};
@@ -21,24 +21,24 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use core::ops::Bound;
 
-/// What a batch in the making will change.
+/// Write buffer for the tree batch being built.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     rows: BTreeMap<Row, Option<RowValue>>,
     keys_more: i64,
-    /// What the operation in the making has replaced here, oldest first; kept for one that may yet fail.
+    /// Undo log of the current operation, oldest entry first. Present only if the operation may fail after a write.
     undo: Option<Vec<(Row, Before)>>,
     reached: Reached,
 }
 
-/// What the changes said of a row before: nothing, or what it was to hold.
+/// A row's previous entry in the write buffer, or `None` if it had no entry.
 type Before = Option<Option<RowValue>>;
 
-/// What is counted and listed of a record.
+/// The properties of a record that the key count and the expiry index depend on.
 #[derive(Clone, Copy, Debug, Default)]
 struct Standing {
     has_value: bool,
-    /// When its first value ends.
+    /// The earliest expiry time of its values.
     ends: Option<Hlc>,
 }
 
@@ -50,13 +50,13 @@ impl Standing {
 }
 
 impl Changes {
-    /// Makes them a batch that stands for `applied`, and begins anew.
+    /// Drains the buffer into a batch for log position `applied`.
     pub(super) fn take(&mut self, applied: LogPosition) -> TreeBatch {
         let rows = core::mem::take(&mut self.rows).into_iter().collect();
         TreeBatch { rows, applied, keys_more: core::mem::take(&mut self.keys_more) }
     }
 
-    /// The rare branches taken since this was asked last.
+    /// Returns the coverage points reached since the last call.
     pub(super) fn take_reached(&mut self) -> Reached {
         self.reached.take()
     }
@@ -71,8 +71,7 @@ impl Changes {
         }
     }
 
-    /// Puts another record in a row, or none. Of data it is counted how many keys have a value, and listed which one ends
-    /// first.
+    /// Replaces or removes the record in a row. For data rows, also updates the key count and the expiry index.
     fn replace(&mut self, row: Row, before: Standing, record: Option<Record>) {
         if row.range.kind == RowKind::Data {
             let after = Standing::of(record.as_ref());
@@ -99,15 +98,15 @@ impl Changes {
     fn get<T: Tree + ?Sized>(&mut self, tree: &T, row: &Row) -> Result<Option<RowValue>, StoreError> {
         match self.rows.get(row) {
             Some(value) => {
-                sometimes!(self.reached, "store: two writes of a key in one batch");
+                sometimes!(self.reached, "store: one batch writes a key twice");
                 Ok(value.clone())
             }
             None => tree.get(row),
         }
     }
 
-    /// Rows of a range as tree and changes have them together, cut where [`Piece::push`] says and nowhere else: a replay
-    /// that finds the same rows divided otherwise between the two must cut at the same row.
+    /// Scans a range, overlaying the buffer on the tree. Only [`Piece::push`] decides where the page ends: replay may
+    /// split the same rows differently between tree and buffer, and must end the page at the same row.
     fn scan<T: Tree + ?Sized>(
         &self,
         tree: &T,
@@ -141,10 +140,10 @@ impl Changes {
     }
 }
 
-/// Carries out the steps of one operation: all, or none when one of them fails.
+/// Applies the steps of one operation atomically.
 ///
 /// # Errors
-/// What could not be read. Nothing is known of what is there, so nothing may replace it.
+/// Fails if a row cannot be read. Its content is then unknown, so it must not be overwritten.
 pub(super) fn apply<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
@@ -152,22 +151,22 @@ pub(super) fn apply<T: Tree + ?Sized>(
 ) -> Result<Several<Done>, StoreError> {
     let Several { first, more } = steps;
     if more.is_empty() && !matches!(first, Step::Settle { .. }) {
-        // Any other single step changes nothing before it can fail no more.
+        // Any other single step writes only after its last possible failure, so it needs no undo log.
         return Ok(Several::one(one(tree, changes, first)?));
     }
     changes.undo = Some(Vec::new());
     let keys_more = changes.keys_more;
     let all = core::iter::once(first).chain(more).map(|step| one(tree, changes, step));
     let done: Result<Vec<Done>, StoreError> = all.collect();
-    let undo = changes.undo.take().expect("set above");
+    let undo = changes.undo.take().expect("the undo log was set above");
     if done.is_err() {
         changes.take_back(undo);
         changes.keys_more = keys_more;
     }
-    Ok(Several::of(done?).expect("as many ends as steps"))
+    Ok(Several::of(done?).expect("every step has a result"))
 }
 
-/// As [`apply`], as the outcome of the operation.
+/// Calls [`apply`] and converts the result to a [`StoreOutcome`].
 pub(super) fn outcome<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
@@ -189,7 +188,7 @@ fn one<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<
             Ok(Done::Written)
         }
         Step::Delete { row } => {
-            // What cannot be read can be taken away all the same, and was not counted.
+            // An unreadable row can still be deleted. It was not included in the key count.
             let held = if row.range.kind == RowKind::Data { changes.get(tree, &row).unwrap_or_default() } else { None };
             changes.replace(row, Standing::of(held.as_ref().and_then(RowValue::record)), None);
             Ok(Done::Written)
@@ -215,13 +214,15 @@ fn one<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<
             }
             Ok(Done::Written)
         }
-        // Between two batches: see `write_off`.
+        // Handled between two batches: see `write_off`.
         Step::WriteOff(_) => Ok(Done::Written),
     }
 }
 
-/// Has the tree refuse no longer what an operation writes off. What is in the making goes to the tree before that and stands for
-/// `before`: whoever recovers divides the log into other batches, and must find the same.
+/// If the operation is a write-off, tells the tree to stop rejecting access to those lost rows.
+///
+/// First flushes the buffer to the tree at position `before`. Recovery splits the log into different batches and must
+/// see the same state.
 pub(super) fn write_off<T: Tree + ?Sized>(
     tree: &mut T,
     changes: &mut Changes,
@@ -233,19 +234,19 @@ pub(super) fn write_off<T: Tree + ?Sized>(
     if !batch.rows.is_empty() {
         tree.apply(batch)?;
     }
-    sometimes!(changes.reached, "store: what was lost is written off");
+    sometimes!(changes.reached, "store: lost rows are written off");
     tree.write_off(off, at)
 }
 
-/// Bytes before a record's key in the name of the row that says when its value ends.
+/// Length of the expiry timestamp that precedes the record's key in an expiry index key.
 const ENDS_BYTES: usize = 8;
 
-/// When the value ends that a row of this name is about.
+/// Returns the expiry time encoded in an expiry index key.
 pub(crate) fn ends_of(name: &[u8]) -> Option<Hlc> {
     name.first_chunk().and_then(|ticks: &[u8; ENDS_BYTES]| Hlc::from_ticks(u64::from_be_bytes(*ticks)))
 }
 
-/// The row that says that a record of the data has a value which ends then.
+/// Returns the expiry index row for a data row with a value that expires at `expires_at`.
 fn expiry_row(Row { range, key }: &Row, ends: Hlc) -> Row {
     let mut name = BytesMut::with_capacity(ENDS_BYTES + key.len());
     name.put_u64(ends.as_ticks());
@@ -262,7 +263,7 @@ fn expire<T: Tree + ?Sized>(
 ) -> Result<Done, StoreError> {
     let listed = RowRange { kind: RowKind::Expiry, ..range };
     let piece = changes.scan(tree, listed, None, bytes_max.min(SCAN_BYTES_MAX))?;
-    // Where the piece ends there may be more of the same.
+    // If the page is full, more expired entries may follow.
     let (mut ended, mut next, mut room) = (Vec::new(), piece.resume.map(|_| by), SCAN_BYTES_MAX as usize);
     for (name, _) in piece.rows {
         let ends = ends_of(&name).ok_or(StoreError::Corrupt)?;
@@ -279,18 +280,18 @@ fn expire<T: Tree + ?Sized>(
     }
     let records = ended.len() as u32;
     for (name, row, before, left) in ended {
-        // Whatever became of the record, it was listed for this.
+        // Remove the index entry even if the record has changed or is gone.
         changes.insert(name, None);
         if left.is_some() {
             next = next.into_iter().chain(Standing::of(left.as_ref()).ends).min();
             changes.replace(row, before, left);
         }
     }
-    sometimes!(changes.reached, records > 0, "store: values that have ended are taken away");
+    sometimes!(changes.reached, records > 0, "store: expired values are removed");
     Ok(Done::Expired { records, next })
 }
 
-/// Updates go to the data, in their order. What cannot be read leaves all of them where they are.
+/// Applies chain updates to the data rows in order. If any row is unreadable, none of the updates is applied.
 fn settle<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
@@ -316,11 +317,11 @@ fn settle<T: Tree + ?Sized>(
     Ok(Done::Written)
 }
 
-/// What a row holds that holds records.
+/// Reads the record in a row of a kind that holds records.
 fn held_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
     match changes.get(tree, row)? {
         Some(RowValue::Record(record)) => Ok(Some(record)),
-        // A row of this kind that holds no record was not written by us.
+        // Quorate never writes anything but a record to a row of this kind.
         Some(RowValue::Bytes(_)) => Err(StoreError::Corrupt),
         None => Ok(None),
     }
@@ -329,21 +330,21 @@ fn held_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> 
 fn mint<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: Row, put: &Put) -> Result<Done, StoreError> {
     let held = match held_record(tree, changes, &row)? {
         Some(Record::Siblings(siblings)) => Some(*siblings),
-        // A key has one mode for ever.
+        // A key never changes its consistency mode.
         Some(Record::Stamped(_)) => return Err(StoreError::Corrupt),
         None => None,
     };
     let before = held
         .as_ref()
         .map_or_else(Standing::default, |held| Standing { has_value: !held.values().is_empty(), ends: held.ends() });
-    // The disk is not the one that this node had: what was minted under this number before may stand elsewhere.
+    // Fails if the disk is not the one this node had before: the same dot may already exist on another replica.
     let minted = Siblings::mint(held, put).ok_or(StoreError::Corrupt)?;
     if minted.seen.is_some() {
         let record = Record::from(minted.record.clone());
-        sometimes!(changes.reached, minted.record.values().len() > 1, "store: a put stands beside others");
+        sometimes!(changes.reached, minted.record.values().len() > 1, "store: a put creates a sibling");
         changes.replace(row, before, Some(record));
     } else {
-        sometimes!(changes.reached, "store: a key has too many values for one more");
+        sometimes!(changes.reached, "store: a put exceeds the sibling limit");
     }
     Ok(Done::Minted(Box::new(minted)))
 }

@@ -1,4 +1,4 @@
-//! What a store asks of the sorted table below its log.
+//! The interface between a store and the sorted tree that its log is applied to.
 
 use crate::io::storage_op::{LostRows, StoreError, WrittenOff};
 use crate::types::id::LogPosition;
@@ -7,38 +7,40 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The sorted table below the log.
+/// A sorted table of rows, to which the log is applied.
 pub trait Tree {
-    /// What a row holds, as far as batches were applied.
+    /// Returns the value of a row as of the last applied batch.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] or [`StoreError::Io`], never a wrong value.
+    /// Returns [`StoreError::Corrupt`] or [`StoreError::Io`] rather than a wrong value.
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError>;
 
-    /// Rows of a range in order, from behind `after` on, until the piece is full ([`Piece::push`]).
+    /// Returns the rows of a range in key order, starting after `after`, until the page is full ([`Piece::push`]).
     ///
     /// # Errors
-    /// As for [`Tree::get`]: a piece is whole or none.
+    /// As for [`Tree::get`]. A partial page is never returned.
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError>;
 
-    /// Applies one batch atomically: after a crash all of it is there, or nothing.
+    /// Applies one batch atomically: after a crash, either all of it is present or none.
     ///
     /// # Errors
-    /// The store stops: the node must recover from its disk.
+    /// On any error the store stops, and the node must recover from its disk.
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError>;
 
-    /// The position that the tree stands for. What is on disk is always one such cut: all rows as of its position.
+    /// Returns the log position that the tree reflects. The data on disk is always a consistent snapshot of all rows at
+    /// one such position.
     ///
     /// # Errors
-    /// The tree cannot be read.
+    /// Fails if the tree cannot be read.
     fn cut(&self) -> Result<LogPosition, StoreError>;
 
-    /// What it has lost for good and refuses: see [`LostRows`].
+    /// Returns the rows that are permanently lost. Access to them is rejected: see [`LostRows`].
     fn lost(&self) -> Vec<LostRows> {
         Vec::new()
     }
 
-    /// Refuses some of that no longer, from this position on: a tree that is thrown back behind it refuses it again.
+    /// Stops rejecting access to the given lost rows from position `at` on. A tree that is rolled back to before `at`
+    /// rejects them again.
     ///
     /// # Errors
     /// As for [`Tree::apply`].
@@ -48,32 +50,32 @@ pub trait Tree {
     }
 }
 
-/// One atomic step of the tree.
+/// An atomic update of the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeBatch {
-    /// What rows hold from now on, each once and in order; nothing where they are taken away.
+    /// The new row values in order, each row at most once. `None` deletes the row.
     pub rows: Vec<(Row, Option<RowValue>)>,
-    /// The position that the tree stands for with this batch.
+    /// The log position that the tree reflects after this batch.
     pub applied: LogPosition,
-    /// How many more keys have a value than before; less than nothing where deletions prevail.
+    /// The change in the number of keys that have a value. Negative if the batch deletes more than it adds.
     pub keys_more: i64,
 }
 
-/// A part of a range, in order.
+/// One page of a range scan, in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// Keys, and what their rows hold.
+    /// The keys and their values.
     pub rows: Vec<(Bytes, RowValue)>,
-    /// The piece is full, and more may follow behind this key. Absent at the end of the range.
+    /// The key to resume after, if the page is full. `None` at the end of the range.
     pub resume: Option<Bytes>,
     bytes: u64,
 }
 
 impl Piece {
-    /// Adds the next row. True when the piece is full: a piece has at least one row where there is one, and ends with
-    /// the row that brings it to `bytes_max` bytes of keys and values.
+    /// Adds the next row and returns whether the page is full. A page ends with the row that brings its keys and values
+    /// to `bytes_max` bytes, so it has at least one row unless the range is exhausted.
     ///
-    /// Everyone who cuts a range into pieces does it here, so that the same rows give the same pieces everywhere.
+    /// All pagination goes through this method, so that the same rows always produce the same pages.
     pub fn push(&mut self, key: Bytes, value: RowValue, bytes_max: u32) -> bool {
         self.bytes += (key.len() + value.bytes()) as u64;
         let is_full = self.bytes >= u64::from(bytes_max);

@@ -1,4 +1,4 @@
-//! What the log wants done to a disk, as values that any thread may carry out.
+//! The log's disk operations, represented as values that any thread can execute.
 
 use crate::types::id::LogPosition;
 use alloc::vec::Vec;
@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Disk, DiskError, SegmentId};
 
-/// The name of a batch, to report its end with. Rises through the life of the log.
+/// Identifies a batch when its completion is reported. Increases over the lifetime of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BatchId(pub u64);
 
-/// A new segment to make, by recycling a released one where there is one.
+/// A request to allocate a segment, recycling a released one if available.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     pub(super) segment: SegmentId,
@@ -20,20 +20,20 @@ pub struct Prepare {
 }
 
 impl Prepare {
-    /// Makes the segment. Report the result with [`super::Log::prepared`].
+    /// Allocates the segment. Report the result with [`super::Log::prepared`].
     pub fn carry_out<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
         match self.from.map(|from| disk.recycle(from, self.segment)) {
-            // It was released: nobody misses what somebody has deleted.
+            // The segment to recycle was already released, so it does not matter if it has been deleted.
             None | Some(Err(DiskError::Missing)) => disk.create(self.segment),
             Some(recycled) => recycled.map_err(half_done),
         }
     }
 }
 
-/// One group commit: everything that waited when it was sealed.
+/// One group commit: all records that were queued when it was sealed.
 ///
-/// [`Batch::write`], then [`Batch::sync`], then report to [`super::Log::committed`]; the first error ends the batch.
-/// They are two calls so that a host may time them, and a simulator crash between them.
+/// Call [`Batch::write`], then [`Batch::sync`], then report to [`super::Log::committed`]. Stop at the first error. The
+/// two calls are separate so that a host can time each one and the simulator can crash between them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     pub(super) id: BatchId,
@@ -47,36 +47,36 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Its name.
+    /// Returns the batch's ID.
     pub fn id(&self) -> BatchId {
         self.id
     }
 
-    /// What [`super::Log::synced`] will be once this batch is committed.
+    /// Returns the value that [`super::Log::synced`] will have once this batch is committed.
     pub fn last(&self) -> LogPosition {
         self.last
     }
 
-    /// Whether it begins by making its segment: that takes as long as writing all of it.
+    /// Returns whether the batch first allocates its segment, which takes as long as writing the whole segment.
     pub fn makes_segment(&self) -> bool {
         self.prepare.is_some()
     }
 
-    /// How many records it holds; 0 for a mark.
+    /// Returns the number of records, which is 0 for a commit marker.
     pub fn records(&self) -> u32 {
         self.records
     }
 
-    /// How many bytes it writes, header and padding included.
+    /// Returns the number of bytes to write, including header and padding.
     pub fn bytes(&self) -> u32 {
         self.bytes
     }
 
-    /// Writes the batch, making its segment first if it begins one. Nothing is durable yet.
+    /// Writes the batch, first allocating its segment if needed. The data is not durable yet.
     ///
-    /// `Full` means, for a batch that [`Batch::makes_segment`], that it could not be made and nothing was written. For any
-    /// other it means that the file system wants room even for what overwrites: nothing was synced, so the same bytes may
-    /// be written to the same place again. Do that when there is room, and report nothing before.
+    /// If [`Batch::makes_segment`] is true, `Full` means that the segment could not be allocated and nothing was
+    /// written. Otherwise it means that the file system needs free space even to overwrite. Nothing was synced, so the
+    /// write can be repeated: retry when space is available, and report nothing until then.
     pub fn write<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
         let Some(prepare) = &self.prepare else {
             return disk.write(self.segment, u64::from(self.offset), &self.chunks);
@@ -85,13 +85,14 @@ impl Batch {
         disk.write(self.segment, u64::from(self.offset), &self.chunks).map_err(half_done)
     }
 
-    /// Makes what [`Batch::write`] wrote durable. Never call it again after an error.
+    /// Makes the data from [`Batch::write`] durable. Never call it again after an error.
     pub fn sync<D: Disk + ?Sized>(&self, disk: &mut D) -> Result<(), DiskError> {
         disk.sync(self.segment).map_err(half_done)
     }
 }
 
-/// The space was set aside before, so a disk that is full now has failed half-way; only creation fails cleanly.
+/// Maps `Full` to `Io`. The space was preallocated, so running out now is a partial failure. Only segment creation
+/// fails cleanly.
 fn half_done(error: DiskError) -> DiskError {
     match error {
         DiskError::Full | DiskError::Io => DiskError::Io,

@@ -1,7 +1,7 @@
-//! What the log asks of a disk: a handful of blocking calls, and exactly what each promises.
+//! The disk interface of the WAL: a few blocking calls and their exact guarantees.
 //!
-//! Two implementations exist: files in a directory, and the simulator's disk with every fault it can think of. The
-//! log believes nothing beyond the promises written here.
+//! There are two implementations: files in a directory, and the simulator's disk with fault injection. The log relies
+//! only on the guarantees documented here.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,15 +9,15 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The name of a segment. Never reused: a recycled file gets a new one.
+/// Identifies a segment. Never reused: a recycled file gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentId {
-    /// The order of segments in the log; never used twice. Gaps are ordinary.
+    /// The segment's order in the log. Never reused; gaps are normal.
     pub sequence: u64,
-    /// A number that no other segment has and nobody outside the node can guess. Every batch repeats it, so neither
-    /// what a recycled file held before nor bytes that a client sends can pass for a batch of this segment.
+    /// A number unique to this segment and unguessable outside the node. Every batch repeats it, so neither the old
+    /// content of a recycled file nor bytes sent by a client can pass for a batch of this segment.
     pub salt: u64,
-    /// The size of the segment. A shorter file has lost its end.
+    /// The size of the segment in bytes. A shorter file has been truncated.
     pub bytes: u32,
 }
 
@@ -27,55 +27,55 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// Why a disk did not do what it was asked.
+/// The failure of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskError {
-    /// No space is left. From [`Disk::create`] only: nothing was changed.
+    /// The disk is full. Returned only by [`Disk::create`]; nothing was changed.
     Full,
-    /// There is no such segment.
+    /// The segment does not exist.
     Missing,
-    /// The disk failed. What it was doing is done, half done or not done, and only reading will tell.
+    /// An I/O error. The operation may have taken effect fully, partly or not at all; only a read can tell.
     Io,
 }
 
 impl fmt::Display for DiskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Full => "no space is left on the disk",
+            Self::Full => "no space left on the disk",
             Self::Missing => "the segment does not exist",
-            Self::Io => "the disk failed; its state is unknown until the log is opened again",
+            Self::Io => "disk I/O error; the disk's state is unknown until the log is reopened",
         })
     }
 }
 
 impl core::error::Error for DiskError {}
 
-/// A disk that holds segments. Calls block until they are done.
+/// A disk that stores segments. All calls block until they complete.
 pub trait Disk {
-    /// The segments that exist, in any order. One that a crash interrupted while it was created is not among them.
+    /// Lists the existing segments in any order, excluding any whose creation was interrupted by a crash.
     fn list(&mut self) -> Result<Vec<SegmentId>, DiskError>;
 
-    /// Makes a segment of `segment.bytes` zeros. Content and name are durable when Ok.
+    /// Creates a segment of `segment.bytes` zeros. On success, its content and name are durable.
     fn create(&mut self, segment: SegmentId) -> Result<(), DiskError>;
 
-    /// Gives the file of `from` the name `to`, which has the same size; its content may stay. Durable when Ok; after a
-    /// crash one of the two names exists.
+    /// Renames segment `from` to `to`, which has the same size. The old content may remain. Durable on success; after a
+    /// crash, one of the two names exists.
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), DiskError>;
 
-    /// Removes a segment. Whether it is gone after a crash is not promised.
+    /// Deletes a segment. It may reappear after a crash.
     fn delete(&mut self, segment: SegmentId) -> Result<(), DiskError>;
 
-    /// How many bytes a segment really has: `segment.bytes`, unless some were lost.
+    /// Returns the actual length of a segment, which is `segment.bytes` unless it was truncated.
     fn len(&mut self, segment: SegmentId) -> Result<u64, DiskError>;
 
-    /// At most `bytes` bytes from `offset`: fewer only at the end of the segment.
+    /// Reads up to `bytes` bytes at `offset`. Returns fewer only at the end of the segment.
     fn read(&mut self, segment: SegmentId, offset: u64, bytes: usize) -> Result<Bytes, DiskError>;
 
-    /// Writes the chunks one behind the other from `offset`. After a crash any subset of the sectors may have been
-    /// written, until [`Disk::sync`] is Ok.
+    /// Writes the chunks consecutively at `offset`. Until [`Disk::sync`] succeeds, a crash may persist any subset of
+    /// the sectors.
     fn write(&mut self, segment: SegmentId, offset: u64, chunks: &[Bytes]) -> Result<(), DiskError>;
 
-    /// Makes everything written to the segment durable when Ok. After an error the bytes written since the last Ok may
-    /// be lost even if reads still return them, and a later Ok says nothing about them.
+    /// Makes all writes to the segment durable. After an error, bytes written since the last successful sync may be
+    /// lost even if reads still return them, and a later successful sync does not cover them.
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError>;
 }

@@ -1,26 +1,27 @@
-//! The bytes of a batch, and the only code that knows them.
+//! The on-disk format of a WAL batch. No other module depends on the layout.
 //!
-//! All numbers are little-endian. A batch starts at a multiple of 512 bytes of its segment:
+//! All integers are little-endian. A batch starts at a multiple of 512 bytes within its segment:
 //!
-//! | offset | bytes | field      | meaning                                                                  |
-//! |--------|-------|------------|--------------------------------------------------------------------------|
-//! | 0      | 4     | magic      | `QWL` and the format's number, `2`                                       |
-//! | 4      | 4     | checksum   | crc32c of the magic, and of everything from offset 8 to the end of the index |
-//! | 8      | 8     | salt       | of the segment, which no other segment shares                            |
-//! | 16     | 4     | offset     | of this batch in the segment: a misdirected write is no batch            |
-//! | 20     | 4     | bytes      | of the whole batch, padding included: the next one starts behind them    |
-//! | 24     | 8     | batch      | number of this batch, rising through the life of the log                 |
-//! | 32     | 8     | first      | position of the first record; everything before it was durable when this batch was sealed (the mark) |
-//! | 40     | 4     | previous   | checksum field of the batch before: one that was cut away never fits     |
-//! | 44     | 4     | records    | number of records; 0 in a batch that is only a mark                      |
-//! | 48     | 12 each | index    | length, label and crc32c of each record                                  |
-//! |        |       | records    | one behind the other, then zeros up to `bytes`                           |
+//! | offset | bytes | field | meaning |
+//! |---|---|---|---|
+//! | 0 | 4 | magic | `QWL` and the format number, `2` |
+//! | 4 | 4 | checksum | crc32c of the magic and of offset 8 to the end of the index |
+//! | 8 | 8 | salt | the segment's unique salt |
+//! | 16 | 4 | offset | offset of this batch in the segment; detects misdirected writes |
+//! | 20 | 4 | bytes | size of the batch including padding; the next batch follows |
+//! | 24 | 8 | batch | batch number, increasing over the lifetime of the log |
+//! | 32 | 8 | first | position of the first record; all earlier ones were durable (commit marker) |
+//! | 40 | 4 | previous | checksum of the previous batch; a truncated batch never matches |
+//! | 44 | 4 | records | number of records; 0 in a batch that is only a commit marker |
+//! | 48 | 12 each | index | length, label and crc32c of each record |
+//! | | | records | the records in order, then zeros up to `bytes` |
 //!
-//! Format 1 was the same but for a checksum without the magic, and held the records of an earlier store: it can be read
-//! for a migration, but not opened. What a flipped bit makes of a magic has no sound checksum, so damage is never taken for another format.
+//! Format 1 has the same layout, but its checksum excludes the magic and its records belong to an earlier store. It can
+//! be read for migration but not opened. A bit flip in the magic invalidates the checksum, so corruption is never
+//! mistaken for another format.
 //!
-//! The header's checksum covers the checksums of the records, so a header that reads well names exactly which record
-//! does not. Decoding checks every number against the room there is before it allocates.
+//! The header checksum covers the record checksums, so a valid header identifies exactly which records are corrupt. The
+//! decoder checks every size against the available space before it allocates.
 
 use crate::types::id::LogPosition;
 use alloc::vec::Vec;
@@ -30,37 +31,37 @@ use serde::{Deserialize, Serialize};
 
 use super::SegmentId;
 
-/// Batches start at multiples of this, whatever block size wrote them: where recovery looks for them after damage.
+/// Minimum alignment of batches under any block size. After corruption, recovery searches for batches at these offsets.
 pub(super) const SECTOR_BYTES: u32 = 512;
-/// Bytes before the index.
+/// Size of the fixed header that precedes the index.
 pub(super) const HEADER_BYTES: u32 = 48;
-/// Bytes of the index per record.
+/// Size of one index entry.
 pub(super) const INDEX_BYTES: u32 = 12;
-/// No batch of any configuration is longer; bounds what a reader of a foreign file allocates.
+/// Maximum batch size under any configuration. Bounds allocations when reading an untrusted file.
 pub(super) const BATCH_BYTES_LIMIT: u32 = 64 << 20;
-/// No batch of any configuration has more records.
+/// Maximum number of records per batch under any configuration.
 pub(super) const BATCH_RECORDS_LIMIT: u32 = 65_536;
 
-/// The number of this format.
+/// The current format version.
 pub const FORMAT: u8 = 2;
 pub(super) const MAGIC: [u8; 4] = *b"QWL2";
 pub(super) const MAGIC_OF_FORMAT_1: [u8; 4] = *b"QWL1";
-/// Where the part of the header begins that its checksum covers beside the magic.
+/// Header offset at which the checksummed data starts, apart from the magic.
 const CHECKED_FROM: usize = 8;
 
-/// The checksum of header and index.
+/// Computes the checksum of header and index.
 fn checksum_of(magic: [u8; 4], header: &[u8]) -> u32 {
     let of_magic = if magic == MAGIC_OF_FORMAT_1 { 0 } else { crc32c::crc32c(&magic) };
     crc32c::crc32c_append(of_magic, &header[CHECKED_FROM..])
 }
 
-/// The length of a batch with `records` records of `payload` bytes together, padded to `block_bytes`.
+/// Returns the size of a batch of `records` records totalling `payload` bytes, padded to `block_bytes`.
 pub(super) fn batch_bytes(records: u32, payload: u64, block_bytes: u32) -> u64 {
     let bare = u64::from(HEADER_BYTES) + u64::from(INDEX_BYTES) * u64::from(records) + payload;
     bare.next_multiple_of(u64::from(block_bytes))
 }
 
-/// What the index says of one record.
+/// The index entry of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) bytes: u32,
@@ -68,7 +69,7 @@ pub(super) struct Entry {
     pub(super) checksum: u32,
 }
 
-/// A batch without its records.
+/// The header and index of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) segment: SegmentId,
@@ -81,22 +82,22 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// The newest position that was durable when this batch was sealed.
+    /// Returns the last position that was durable when this batch was sealed.
     pub(super) fn mark(&self) -> LogPosition {
         LogPosition(self.first.0 - 1)
     }
 
-    /// The position of the last record in this batch, or the mark of a batch without records.
+    /// Returns the position of the last record. For an empty batch, this is the last durable position.
     pub(super) fn last(&self) -> LogPosition {
         LogPosition(self.mark().0 + self.index.len() as u64)
     }
 
-    /// Where the records begin, from the start of the batch.
+    /// Returns the offset of the first record from the start of the batch.
     pub(super) fn payload_at(&self) -> u32 {
         HEADER_BYTES + INDEX_BYTES * self.index.len() as u32
     }
 
-    /// Header and index, and the checksum in them that the next batch will name as its `previous`.
+    /// Encodes header and index. Also returns their checksum, which the next batch stores as `previous`.
     pub(super) fn encode(&self) -> (Bytes, u32) {
         assert!(self.offset.is_multiple_of(SECTOR_BYTES) && self.bytes.is_multiple_of(SECTOR_BYTES));
         assert!(self.first > LogPosition::ZERO && self.index.len() <= BATCH_RECORDS_LIMIT as usize);
@@ -122,37 +123,40 @@ impl Header {
     }
 }
 
-/// The fixed part of a header that claims to be a batch of `segment` at `offset`: how many bytes header and index
-/// take. None if it cannot be one. Says nothing about the checksum.
+/// Validates the fixed header of a batch of `segment` at `offset`, and returns the size of header and index. Returns
+/// `None` if it is invalid. Does not verify the checksum.
 pub(super) fn header_bytes(magic: [u8; 4], fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
     if fixed.starts_with(&magic) { claimed_bytes(fixed, segment, offset, room) } else { None }
 }
 
-/// As [`header_bytes`], of a batch of any format: they all begin alike.
+/// Like [`header_bytes`], but accepts any format version, since all share the same fixed header.
 pub(super) fn claimed_bytes(fixed: &[u8], segment: SegmentId, offset: u32, room: u64) -> Option<u32> {
     let fixed: &[u8; HEADER_BYTES as usize] = fixed.first_chunk()?;
     let ours = fixed[..3] == MAGIC[..3] && u64_at(fixed, 8) == segment.salt && u32_at(fixed, 16) == offset;
     let (bytes, records) = (u32_at(fixed, 20), u32_at(fixed, 44));
-    // The checksum comes later, so every number may still be anything.
+    // The checksum is not verified yet, so any field may be garbage.
     let bounded = bytes <= BATCH_BYTES_LIMIT && bytes.is_multiple_of(SECTOR_BYTES) && records <= BATCH_RECORDS_LIMIT;
     if !ours || !bounded || u64::from(bytes) > room {
         return None;
     }
     let length = HEADER_BYTES + INDEX_BYTES * records;
-    // A first position of 0 would leave the mark below zero; the last position and the next batch must be numbers.
+    // A first position of 0 would underflow the durable position. The last position and the next batch number must not
+    // overflow.
     let first = u64_at(fixed, 32);
     let counts = first > 0 && first.checked_add(u64::from(records)).is_some() && u64_at(fixed, 24) < u64::MAX;
     (length <= bytes && counts).then_some(length)
 }
 
-/// The number of another format that this header and index are sound in; `bytes` is as long as [`claimed_bytes`] said.
+/// Returns the format version if header and index are valid in a format other than the current one. `bytes` must have
+/// the length returned by [`claimed_bytes`].
 pub(super) fn other_format(bytes: &[u8]) -> Option<u8> {
     let magic: [u8; 4] = *bytes.first_chunk()?;
     let (digit, checksum) = (magic[3], u32_at(bytes, 4));
     (magic != MAGIC && checksum == checksum_of(magic, bytes)).then(|| digit.wrapping_sub(b'0'))
 }
 
-/// Decodes header and index, `bytes` being exactly as long as [`header_bytes`] said. Also returns the checksum.
+/// Decodes header and index, and also returns the checksum. `bytes` must have exactly the length returned by
+/// [`header_bytes`].
 pub(super) fn decode(
     magic: [u8; 4],
     bytes: &[u8],
@@ -210,7 +214,7 @@ mod tests {
         Header { segment: SEGMENT, offset: 512, bytes: 512, batch: 9, first: LogPosition(40), previous: 5, index }
     }
 
-    /// The encoded header with a word changed and the checksum made good again, as only an enemy would.
+    /// Returns the encoded header with one word replaced and the checksum recomputed, as an attacker would.
     fn forged(at: usize, word: u32) -> Vec<u8> {
         let mut bytes = header().encode().0.to_vec();
         bytes[at..at + 4].copy_from_slice(&word.to_le_bytes());
@@ -249,7 +253,7 @@ mod tests {
         };
         assert_eq!(of(b'1', |bytes| crc32c::crc32c(&bytes[8..])), Some(1));
         assert_eq!(of(b'3', |bytes| checksum_of(*b"QWL3", bytes)), Some(3));
-        assert_eq!(of(b'2', |bytes| checksum_of(MAGIC, bytes)), None, "ours");
+        assert_eq!(of(b'2', |bytes| checksum_of(MAGIC, bytes)), None, "the current format");
         for bit in 0..bytes.len() * 8 {
             let mut turned = bytes.to_vec();
             turned[bit / 8] ^= 1 << (bit % 8);
@@ -260,23 +264,30 @@ mod tests {
     #[test]
     fn numbers_that_do_not_fit_are_refused_although_the_checksum_is_right() {
         let table = [
-            ("an offset that is not here", 16, 1_024),
-            ("more bytes than there is room", 20, 1_024),
-            ("bytes that are no sectors", 20, 500),
-            ("no bytes", 20, 0),
-            ("a position of zero", 32, 0),
-            ("more records than the limit", 44, BATCH_RECORDS_LIMIT + 1),
-            ("more records than there are bytes", 44, 100),
-            ("fewer records than were read", 44, 1),
-            ("a record longer than the batch", 48, 500),
-            ("records whose sum overflows a word", 48, u32::MAX),
+            ("wrong offset", 16, 1_024),
+            ("size exceeds the available space", 20, 1_024),
+            ("size is not a multiple of the sector size", 20, 500),
+            ("size of zero", 20, 0),
+            ("first position of zero", 32, 0),
+            ("record count exceeds the limit", 44, BATCH_RECORDS_LIMIT + 1),
+            ("index does not fit in the batch", 44, 100),
+            ("record count is less than the index length", 44, 1),
+            ("record is longer than the batch", 48, 500),
+            ("sum of record lengths overflows a u32", 48, u32::MAX),
         ];
         for (what, at, word) in table {
             assert_eq!(decode(MAGIC, &forged(at, word), SEGMENT, 512, 512), None, "{what}");
         }
-        assert!(decode(MAGIC, &forged(44, 2), SEGMENT, 512, 512).is_some(), "the forger can forge");
+        assert!(
+            decode(MAGIC, &forged(44, 2), SEGMENT, 512, 512).is_some(),
+            "forging an unchanged field must yield a valid header"
+        );
         for length in 0..header().encode().0.len() {
-            assert_eq!(decode(MAGIC, &header().encode().0[..length], SEGMENT, 512, 512), None, "{length} bytes of it");
+            assert_eq!(
+                decode(MAGIC, &header().encode().0[..length], SEGMENT, 512, 512),
+                None,
+                "truncated to {length} bytes"
+            );
         }
     }
 
@@ -288,7 +299,7 @@ mod tests {
             extreme[at..at + width].fill(0xff);
             let checksum = checksum_of(MAGIC, &extreme);
             extreme[4..8].copy_from_slice(&checksum.to_le_bytes());
-            assert_eq!(decode(MAGIC, &extreme, SEGMENT, 512, 512).is_none(), refused, "at {at}");
+            assert_eq!(decode(MAGIC, &extreme, SEGMENT, 512, 512).is_none(), refused, "field at offset {at}");
         }
     }
 }

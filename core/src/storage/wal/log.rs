@@ -1,9 +1,9 @@
-//! The log as a value: what waits, what is in flight, what is durable, which segments are held.
+//! The WAL state machine: pending records, the batch in flight, the durable position and the retained segments.
 //!
-//! One batch is in flight at a time; everything appended meanwhile waits and goes together in the next one. That is
-//! the group commit, and it is also what makes a batch prove that everything before it was durable.
+//! One batch is in flight at a time, and everything appended meanwhile goes into the next one. This implements group
+//! commit, and is also why each batch proves that all earlier ones were durable.
 //!
-//! Nothing here touches a disk: [`Log::seal`] and [`Log::prepare`] return values that the host carries out.
+//! This module performs no I/O: [`Log::seal`] and [`Log::prepare`] return operations for the host to execute.
 
 use crate::types::id::LogPosition;
 use alloc::collections::VecDeque;
@@ -17,18 +17,18 @@ use crate::types::coverage::{Reached, marks, sometimes};
 
 use super::{Batch, BatchId, DiskError, Options, Prepare, SegmentId};
 
-/// Padding is a slice of this: as long as the largest block.
+/// Source of padding bytes, as long as the largest block.
 static ZEROS: [u8; 65_536] = [0; 65_536];
 
-/// The write-ahead log. See the [module](super) for the whole story.
+/// The write-ahead log. See the [module documentation](super) for the design.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Log {
     pub(super) options: Options,
-    /// Segments with records that are not released, oldest first.
+    /// Segments with unreleased records, oldest first.
     pub(super) held: VecDeque<Held>,
-    /// Where the next batch goes in the newest held segment. None: that segment takes no more.
+    /// Offset of the next batch in the newest segment. `None` if that segment accepts no more batches.
     pub(super) tail: Option<u32>,
-    /// Released segments, kept to be recycled.
+    /// Released segments kept for recycling.
     pub(super) spares: VecDeque<SegmentId>,
     upcoming: Upcoming,
     pub(super) sequence_next: u64,
@@ -36,40 +36,40 @@ pub struct Log {
     /// Checksum of the newest batch.
     pub(super) previous: u32,
     pub(super) synced: LogPosition,
-    /// LogPosition of the newest record appended.
+    /// Position of the newest appended record.
     pub(super) appended: LogPosition,
     pending: Pending,
     in_flight: Option<InFlight>,
-    /// The newest batch holds records and no later batch proves it.
+    /// The newest batch has records, and no later batch proves it durable yet.
     pub(super) unmarked: bool,
     stopped: bool,
     pub(super) reached: Reached,
 }
 
-/// A segment with records that are not released.
+/// A segment with unreleased records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Held {
     pub(super) id: SegmentId,
-    /// No record in it is newer.
+    /// Upper bound on the positions of its records.
     pub(super) last: LogPosition,
     /// The file has its full length and may be recycled.
     pub(super) whole: bool,
 }
 
-/// The segment after the newest.
+/// The allocation state of the next segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Upcoming {
-    /// Nobody has asked for it yet.
+    /// Not requested yet.
     None,
-    /// It is being made.
+    /// Being allocated.
     Preparing(Prepare),
-    /// It exists.
+    /// Allocated and ready for use.
     Ready(SegmentId),
-    /// The disk was full: until there is room again only a batch with records asks.
+    /// Allocation failed because the disk was full. Until space is freed, only a batch with records retries it.
     Refused,
 }
 
-/// Records that wait for the next batch.
+/// Records waiting for the next batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pending {
     /// Index entry and number of chunks of each record.
@@ -78,14 +78,14 @@ struct Pending {
     bytes: u64,
 }
 
-/// What the batch in flight will have changed when it is durable.
+/// The state changes to apply once the batch in flight is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct InFlight {
     id: BatchId,
     segment: SegmentId,
-    /// It is the first batch of its segment.
+    /// Whether this is the first batch of its segment.
     begins: bool,
-    /// That segment is made by the batch itself.
+    /// Whether the batch allocates that segment itself.
     makes_segment: bool,
     end: u32,
     checksum: u32,
@@ -93,34 +93,34 @@ struct InFlight {
     records: u32,
 }
 
-/// What the end of a batch means.
+/// The outcome of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Committed {
-    /// Every record up to here is durable: apply and acknowledge.
+    /// All records up to this position are durable and can be applied and acknowledged.
     Synced(LogPosition),
-    /// The disk was full and nothing was written. Every record above this position, sealed or waiting, is refused and
-    /// its position will be given to another. Refuse their operations; append again when space may have returned.
+    /// The disk was full and nothing was written. All records above this position, sealed or pending, are rejected, and
+    /// their positions will be reused. Fail their operations, and append again when space may be available.
     Refused(LogPosition),
-    /// The disk failed. What was in the batch may or may not be there after [`Log::open`]; what waited behind it will
-    /// not. Acknowledge nothing above this position and open the log again from the disk.
+    /// The disk failed. The batch's records may or may not be present after [`Log::open`]; records queued behind it
+    /// will not be. Acknowledge nothing above this position, and reopen the log from the disk.
     Stopped(LogPosition),
 }
 
-/// What the end of a preparation means.
+/// The outcome of a segment preallocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Prepared {
-    /// The next segment waits; a [`Log::seal`] that had to wait for it can go on.
+    /// The next segment is ready. A [`Log::seal`] that was waiting for it can be retried.
     Ready,
-    /// The disk was full. Nothing is refused yet: the batch that needs the segment will try once more.
+    /// The disk was full. No records are rejected yet: the batch that needs the segment retries the allocation.
     Full,
-    /// The disk failed: as [`Committed::Stopped`].
+    /// The disk failed. Handle this like [`Committed::Stopped`].
     Stopped,
 }
 
 impl Log {
-    /// A log without records on a disk without segments.
+    /// Creates an empty log for a disk without segments.
     pub(super) fn empty(options: Options) -> Self {
         Self {
             options,
@@ -141,15 +141,20 @@ impl Log {
         }
     }
 
-    /// Adds a record, the concatenation of `chunks`, to those that wait. The chunks are shared, not copied.
+    /// Queues the concatenation of `chunks` as one record and returns its position. The chunks are shared, not copied.
+    /// The record is durable once [`Log::synced`] reaches that position.
     ///
-    /// `label` survives damage to the record's bytes: recovery names it with what was lost, so put there what tells
-    /// the store whom to ask (the partition). The record is durable once [`Log::synced`] has reached the position
-    /// returned. It must not be longer than [`Options::record_bytes_max`], and the log must not have stopped.
+    /// `label` survives corruption of the record's bytes, and recovery reports it with the loss. Use it to identify the
+    /// data to repair (the partition).
+    ///
+    /// The record must not exceed [`Options::record_bytes_max`], and the log must not have stopped.
     pub fn append(&mut self, label: u32, chunks: &[Bytes]) -> LogPosition {
-        assert!(!self.stopped, "a stopped log takes nothing: open it again");
+        assert!(!self.stopped, "cannot append to a stopped log; reopen it first");
         let bytes: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        assert!(bytes <= u64::from(self.options.record_bytes_max), "the store bounds its records");
+        assert!(
+            bytes <= u64::from(self.options.record_bytes_max),
+            "the store must keep records within record_bytes_max"
+        );
         let checksum = chunks.iter().fold(0, |sum, chunk| crc32c::crc32c_append(sum, chunk));
         let entry = Entry { bytes: bytes as u32, label, checksum };
         self.pending.entries.push_back((entry, chunks.len() as u32));
@@ -159,26 +164,29 @@ impl Log {
         self.appended
     }
 
-    /// Makes one batch of what waits, as much as one batch may hold. None if nothing waits, a batch is in flight, the
-    /// segment it needs is still being prepared, or the log has stopped.
+    /// Seals as many pending records as fit into one batch. Returns `None` if no records are pending, a batch is in
+    /// flight, the next segment is still being allocated, or the log has stopped.
     pub fn seal(&mut self) -> Option<Batch> {
         if self.pending.entries.is_empty() { None } else { self.seal_any() }
     }
 
-    /// Whether the newest records are proven by no later batch and nothing is under way that will: after 10 ms of
-    /// this the host asks for [`Log::seal_mark`], so that damage to them is seen as loss and not as a torn tail.
+    /// Returns whether a commit marker is due: the log is idle, and no later batch proves its newest records durable.
+    ///
+    /// After 10 ms in this state the host calls [`Log::seal_mark`], so that corruption of those records is reported as
+    /// data loss and not as a torn tail.
     pub fn mark_due(&self) -> bool {
         let idle = self.pending.entries.is_empty() && self.in_flight.is_none() && !self.stopped;
-        // A full disk is not asked for a segment every few milliseconds for a mark alone.
+        // On a full disk, do not retry segment allocation every few milliseconds just for a commit marker.
         self.unmarked && idle && (self.upcoming != Upcoming::Refused || self.room().is_some_and(|room| room > 0))
     }
 
-    /// A batch without records that proves all before it. None unless [`Log::mark_due`].
+    /// Seals a commit marker: an empty batch that proves all earlier ones durable. Returns `None` unless
+    /// [`Log::mark_due`] is true.
     pub fn seal_mark(&mut self) -> Option<Batch> {
         if !self.mark_due() {
             return None;
         }
-        sometimes!(self.reached, "log: a mark proves the newest batch");
+        sometimes!(self.reached, "log: a commit marker follows the newest batch");
         self.seal_any()
     }
 
@@ -190,7 +198,7 @@ impl Log {
         sometimes!(
             self.reached,
             (records as usize) < self.pending.entries.len(),
-            "log: more waits than one batch holds"
+            "log: pending records exceed one batch"
         );
         let bytes = batch_bytes(records, payload, self.options.block_bytes);
         let (segment, offset, begins, prepare) = match self.room() {
@@ -228,7 +236,7 @@ impl Log {
         Some(Batch { id, prepare, segment, offset, last, records, bytes: bytes as u32, chunks })
     }
 
-    /// How many of the waiting records fit in one batch, and their bytes.
+    /// Returns how many pending records fit in one batch, and their total size in bytes.
     fn next_batch_size(&self) -> (u32, u64) {
         let (mut records, mut payload) = (0, 0);
         for (entry, _) in &self.pending.entries {
@@ -243,28 +251,29 @@ impl Log {
         (records, payload)
     }
 
-    /// Bytes left in the newest segment. None if it takes no more.
+    /// Returns the free bytes in the newest segment, or `None` if it accepts no more batches.
     fn room(&self) -> Option<u64> {
         let newest = self.held.back()?;
         self.tail.map(|tail| u64::from(newest.id.bytes) - u64::from(tail))
     }
 
-    /// The segment that the next batch begins, and how to make it if nobody has. None while somebody is at it.
+    /// Returns the segment for the next batch to start, with an allocation request if it does not exist yet. Returns
+    /// `None` while it is being preallocated.
     fn next_segment(&mut self) -> Option<(SegmentId, Option<Prepare>)> {
         match &self.upcoming {
             Upcoming::Ready(segment) => {
-                sometimes!(self.reached, "log: a batch begins a segment made ahead");
+                sometimes!(self.reached, "log: a batch starts a preallocated segment");
                 Some((*segment, None))
             }
             Upcoming::Preparing(_) => {
-                sometimes!(self.reached, "log: a batch waits for its segment");
+                sometimes!(self.reached, "log: a batch waits for segment allocation");
                 None
             }
             Upcoming::None | Upcoming::Refused => {
                 if self.upcoming == Upcoming::Refused {
-                    sometimes!(self.reached, "log: a full disk is asked again");
+                    sometimes!(self.reached, "log: segment allocation is retried on a full disk");
                 } else if !self.held.is_empty() {
-                    sometimes!(self.reached, "log: a batch makes its segment itself");
+                    sometimes!(self.reached, "log: a batch allocates its own segment");
                 }
                 let prepare = self.new_segment();
                 Some((prepare.segment, Some(prepare)))
@@ -282,8 +291,8 @@ impl Log {
         Prepare { segment, from }
     }
 
-    /// The next segment, to be made ahead of its need on any thread but the one that syncs. Some once for each
-    /// segment, when the newest is more than half full.
+    /// Returns a request to preallocate the next segment, once per segment, when the newest is more than half full.
+    /// Execute it on any thread except the one that syncs.
     pub fn prepare(&mut self) -> Option<Prepare> {
         let begins = self.in_flight.as_ref().is_some_and(|batch| batch.begins);
         let half_full = self.room().is_some_and(|room| room < u64::from(self.options.segment_bytes / 2));
@@ -295,13 +304,13 @@ impl Log {
         Some(prepare)
     }
 
-    /// Takes the result of the last [`Log::prepare`].
+    /// Handles the result of the last [`Log::prepare`].
     pub fn prepared(&mut self, result: Result<(), DiskError>) -> Prepared {
         if self.stopped {
             return Prepared::Stopped;
         }
         let Upcoming::Preparing(prepare) = core::mem::replace(&mut self.upcoming, Upcoming::None) else {
-            panic!("only what was asked for is reported");
+            panic!("an allocation result was reported without a pending request");
         };
         match result {
             Ok(()) => {
@@ -309,19 +318,20 @@ impl Log {
                 Prepared::Ready
             }
             Err(DiskError::Full) => {
-                sometimes!(self.reached, "log: no room for a segment made ahead");
+                sometimes!(self.reached, "log: preallocation fails on a full disk");
                 self.upcoming = Upcoming::Refused;
                 Prepared::Full
             }
             Err(DiskError::Io | DiskError::Missing) => {
-                sometimes!(self.reached, "log: a segment could not be made");
+                sometimes!(self.reached, "log: preallocation fails with a disk error");
                 self.stop();
                 Prepared::Stopped
             }
         }
     }
 
-    /// The disk has room again: a segment that it had refused is asked for anew, be it for a mark alone.
+    /// Reports that the disk has free space again. A failed segment allocation is then retried, even for a commit
+    /// marker alone.
     pub fn has_room_again(&mut self) {
         if self.upcoming == Upcoming::Refused {
             self.upcoming = Upcoming::None;
@@ -339,12 +349,12 @@ impl Log {
         self.appended = self.synced;
     }
 
-    /// Takes the end of the batch in flight: the result of its sync, or of its write if that failed.
+    /// Handles completion of the batch in flight. `result` is the result of its sync, or of its write if that failed.
     pub fn committed(&mut self, batch: BatchId, result: Result<(), DiskError>) -> Committed {
         if self.stopped {
             return Committed::Stopped(self.synced);
         }
-        let in_flight = self.in_flight.take().expect("only a sealed batch is reported, and once");
+        let in_flight = self.in_flight.take().expect("only a sealed batch is reported, and only once");
         assert!(in_flight.id == batch);
         match (result, in_flight.makes_segment) {
             (Ok(()), _) => {
@@ -352,12 +362,12 @@ impl Log {
                 Committed::Synced(self.synced)
             }
             (Err(DiskError::Full), true) => {
-                sometimes!(self.reached, "log: a full disk refuses a batch");
+                sometimes!(self.reached, "log: a full disk rejects a batch");
                 self.upcoming = Upcoming::Refused;
                 self.refuse_unsynced();
                 Committed::Refused(self.synced)
             }
-            // After a sync that failed the pages may look clean and be lost: a second sync would promise nothing.
+            // After a failed sync, lost pages may be marked clean, so a second sync would guarantee nothing.
             (Err(DiskError::Full), false) | (Err(DiskError::Io | DiskError::Missing), _) => {
                 sometimes!(self.reached, "log: the disk fails and the log stops");
                 self.stop();
@@ -372,7 +382,7 @@ impl Log {
             self.held.push_back(Held { id: batch.segment, last: batch.last, whole: true });
             self.upcoming = Upcoming::None;
         }
-        let newest = self.held.back_mut().expect("a batch lies in a held segment");
+        let newest = self.held.back_mut().expect("a batch is always in a retained segment");
         newest.last = batch.last;
         self.tail = Some(batch.end);
         self.previous = batch.checksum;
@@ -380,30 +390,30 @@ impl Log {
         self.unmarked = batch.records > 0;
     }
 
-    /// Everything up to here is durable.
+    /// Returns the position up to which all records are durable.
     pub fn synced(&self) -> LogPosition {
         self.synced
     }
 
-    /// The newest record appended; those above [`Log::synced`] may still be refused.
+    /// Returns the position of the newest appended record. Records above [`Log::synced`] may still be rejected.
     pub fn appended(&self) -> LogPosition {
         self.appended
     }
 
-    /// Whether the disk has failed: only [`Log::open`] helps.
+    /// Returns whether the disk has failed. The log must then be reopened with [`Log::open`].
     pub fn is_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// Bytes of the records that wait for a batch: what a store bounds to bound the log's memory.
+    /// Returns the size in bytes of the pending records. A store limits this to bound the log's memory use.
     pub fn bytes_waiting(&self) -> u64 {
         self.pending.bytes
     }
 
-    /// Gives up the records up to `up_to`: the store below has them durably. Segments with nothing newer are kept for
-    /// reuse, up to [`Options::spare_segments_max`]; those returned are beyond that, and the host deletes them.
+    /// Releases the records up to `up_to`, which the store has flushed durably. Fully released segments are kept for
+    /// reuse, up to [`Options::spare_segments_max`]. Returns the rest for the host to delete.
     pub fn release(&mut self, up_to: LogPosition) -> Vec<SegmentId> {
-        assert!(up_to <= self.synced, "what is not durable here cannot be durable below");
+        assert!(up_to <= self.synced, "the store cannot have flushed records that are not durable in the log");
         let mut surplus = Vec::new();
         while let Some(oldest) = self.held.front() {
             let in_use = self.held.len() == 1 && self.tail.is_some();
@@ -412,11 +422,11 @@ impl Log {
             }
             let fits = oldest.whole && oldest.id.bytes == self.options.segment_bytes;
             if fits && self.spares.len() < self.options.spare_segments_max as usize {
-                sometimes!(self.reached, "log: a segment is kept to be recycled");
+                sometimes!(self.reached, "log: a released segment is kept for recycling");
                 self.spares.push_back(oldest.id);
                 self.has_room_again();
             } else {
-                sometimes!(self.reached, "log: a segment is given up");
+                sometimes!(self.reached, "log: a released segment is deleted");
                 surplus.push(oldest.id);
             }
             self.held.pop_front();
@@ -428,19 +438,19 @@ impl Log {
         self.reached.take()
     }
 
-    /// The segments that a restart reads: all of them must be there.
+    /// Returns the segments that recovery would read. All of them must exist.
     pub fn segments(&self) -> impl Iterator<Item = SegmentId> {
         self.held.iter().map(|held| held.id)
     }
 
-    /// Bytes of the log that are not released: whole segments, and the newest up to its end. When this passes the
-    /// store's bound, flush and release.
+    /// Returns the unreleased size of the log in bytes: older segments in full, and the newest up to its tail. When
+    /// this exceeds the store's limit, flush and release.
     pub fn bytes_held(&self) -> u64 {
         let all: u64 = self.held.iter().map(|held| u64::from(held.id.bytes)).sum();
         all - self.room().unwrap_or(0)
     }
 
-    /// What must be true between any two calls.
+    /// Asserts the invariants that hold between any two calls.
     pub fn check_invariants(&self) {
         assert!(self.synced <= self.appended);
         assert!(self.tail.is_none() || !self.held.is_empty());
@@ -455,7 +465,7 @@ impl Log {
     }
 }
 
-/// SplitMix64's finaliser (Steele, Lea, Flood 2014): salts that differ in every bit.
+/// The SplitMix64 finalizer (Steele, Lea, Flood 2014). Mixes all bits, so that salts are unrelated.
 fn mix(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -465,17 +475,17 @@ fn mix(word: u64) -> u64 {
 
 marks! {
     from 0;
-    "log: a batch begins a segment made ahead",
-    "log: a batch makes its segment itself",
-    "log: a batch waits for its segment",
-    "log: a full disk is asked again",
-    "log: a full disk refuses a batch",
-    "log: a mark proves the newest batch",
-    "log: a segment could not be made",
-    "log: a segment is given up",
-    "log: a segment is kept to be recycled",
+    "log: a batch starts a preallocated segment",
+    "log: a batch allocates its own segment",
+    "log: a batch waits for segment allocation",
+    "log: segment allocation is retried on a full disk",
+    "log: a full disk rejects a batch",
+    "log: a commit marker follows the newest batch",
+    "log: preallocation fails with a disk error",
+    "log: a released segment is deleted",
+    "log: a released segment is kept for recycling",
     "log: a segment is recycled",
-    "log: more waits than one batch holds",
-    "log: no room for a segment made ahead",
+    "log: pending records exceed one batch",
+    "log: preallocation fails on a full disk",
     "log: the disk fails and the log stops",
 }

@@ -1,47 +1,50 @@
-//! The write-ahead log: what this node has promised to remember.
+//! Write-ahead log (WAL) with group commit.
 //!
-//! A ledger in ink. Entries are written down in the order they came, many at a time; nobody is told "done" before
-//! the ink is dry. After a crash the last, half-written line is struck out; a line that had dried and can no longer
-//! be read is never struck out quietly, because somebody was told "done".
+//! Records are opaque byte strings, written in arrival order and acknowledged only once they are durable. After a
+//! crash, a torn tail is truncated. A record that was durable and is now unreadable is never dropped silently, because
+//! it may have been acknowledged.
 //!
-//! The log is a value and touches no disk: [`Log::append`] collects records, [`Log::seal`] makes one [`Batch`] of all
-//! that waited (the group commit), the host carries the batch out on any thread ([`Batch::write`], [`Batch::sync`])
-//! and reports with [`Log::committed`]. [`Log::open`] reads a disk back. Records are opaque byte strings.
+//! The log performs no I/O itself. [`Log::append`] queues records and [`Log::seal`] turns all queued records into one
+//! [`Batch`]. The host executes the batch on any thread ([`Batch::write`], [`Batch::sync`]) and reports the result with
+//! [`Log::committed`]. [`Log::open`] recovers a log from a disk.
 //!
 //! ```text
-//! append* -> seal -> Batch -> write -> sync -> committed(Ok)         -> synced() has moved
-//!                                           -> committed(Err(Full))  -> all above synced() is refused, the log goes on
-//!                                           -> committed(Err(..))    -> stopped: open the log again from the disk
+//! append* -> seal -> Batch -> write -> sync -> committed(Ok)         -> synced() advances
+//!                                           -> committed(Err(Full))  -> records above synced() are rejected, the log continues
+//!                                           -> committed(Err(..))    -> stopped: reopen the log from the disk
 //! ```
 //!
-//! **Format.** The log is a row of *segments*: files of a fixed size, filled with zeros and made durable when they are
-//! created, so that a sync never has to write file metadata. A segment is named by its sequence number, its size and a
-//! random salt ([`SegmentId`]); there is no segment header that could be lost. A segment holds batches, each aligned
-//! to [`Options::block_bytes`], so that no write ever touches a block that holds acknowledged records. A batch is a
-//! header, an index (length, label and checksum of each record), the records, and zeros up to the block; `format.rs`
-//! has the table. Each header repeats salt and offset, so what an earlier life of a recycled file, a
-//! misdirected write, or a client's value left behind is never mistaken for a batch: a value cannot name the salt.
+//! **Format.** The log is a sequence of *segments*: fixed-size files that are zero-filled and synced at creation, so
+//! that later syncs never write file metadata. A segment's name consists of its sequence number, its size and a random
+//! salt ([`SegmentId`]), so there is no segment header to lose. Batches are aligned to [`Options::block_bytes`], so no
+//! write touches a block that holds acknowledged records.
 //!
-//! **The mark.** One batch is in flight at a time, and the next is sealed only when it is durable. So a batch whose
-//! first record is `n` proves that everything below `n` was durable, and perhaps acknowledged. The newest batch is
-//! proven by nobody; when the log falls idle, an empty batch does it ([`Log::seal_mark`]).
+//! A batch consists of a header, an index (length, label and checksum of each record), the records and zero padding;
+//! see the `format` module. Each header repeats the salt and its own offset. Stale data in a recycled file, a
+//! misdirected write or a client's value therefore cannot be mistaken for a batch: clients do not know the salt.
 //!
-//! **Recovery** ([`Log::open`]) walks the batches. Damage with a later batch behind it is *loss of acknowledged
-//! state*: reported in [`Recovered::lost`], by record and label where the index can still be read, and never cut
-//! away. Damage with nothing behind it is a torn tail: it is cut. Before `open` returns, the newest batch is written
-//! and synced once more, because it may have been read from a page cache that the disk never saw (a sync that failed
-//! may leave its pages looking clean); then a mark is written over whatever stands behind it. The mark is one sector:
-//! at every moment either the torn batch or the mark proves what came before.
+//! **Commit markers.** One batch is in flight at a time, and the next is sealed only when it is durable. A batch whose
+//! first record is `n` therefore proves that all records below `n` were durable, and possibly acknowledged. The newest
+//! batch has no such proof, so an idle log writes an empty batch as a commit marker ([`Log::seal_mark`]).
 //!
-//! **What the log cannot see**: the loss of its newest batches, or whole segments, together with every later mark.
-//! Peers that remember a node's durable position can.
+//! **Recovery.** [`Log::open`] reads the batches in order. Corruption followed by a later batch is *loss of
+//! acknowledged state*. It is never truncated, and is reported in [`Recovered::lost`], by record and label if the index
+//! is readable. Corruption with nothing after it is a torn tail and is truncated.
 //!
-//! State: the records not yet sealed, what the batch in flight covers, the segments held with the positions in them.
-//! Nothing here depends on a clock; salts are mixed from [`Options::salt`].
+//! Before `open` returns, it rewrites and syncs the newest batch. That batch may have been read from the page cache
+//! without ever reaching the disk, because a failed sync can leave its pages marked clean. It then writes a commit
+//! marker over whatever follows. The marker is one sector, so at every moment either the torn batch or the marker
+//! proves the preceding records durable.
 //!
-//! Source: Gray and Reuter, *Transaction Processing* (1993), chapter 9 (log manager, group commit); Rebello et al.,
-//! *Can Applications Recover from fsync Failures?* (ATC 2020); Alagappan et al., *Protocol-Aware Recovery for
-//! Consensus-Based Storage* (FAST 2018), for telling a torn tail from a damaged log.
+//! **Limits.** The log cannot detect the loss of its newest batches or of whole segments if every later commit marker
+//! is lost too. Peers that remember the node's durable position can.
+//!
+//! State: the unsealed records, the extent of the batch in flight, and the retained segments with their positions.
+//! Nothing depends on a clock. Salts are derived from [`Options::salt`].
+//!
+//! See Gray and Reuter, *Transaction Processing* (1993), chapter 9 (log manager, group commit); Rebello et al., *Can
+//! Applications Recover from fsync Failures?* (ATC 2020); and Alagappan et al., *Protocol-Aware Recovery for
+//! Consensus-Based Storage* (FAST 2018), on distinguishing a torn tail from corruption.
 
 mod batch;
 mod disk;
@@ -63,35 +66,36 @@ pub use recovery::{Cut, Lost, OpenError, Record, Recovered, foreign_format, read
 
 pub(crate) use recovery::MARKS as RECOVERY_MARKS;
 
-/// The tables of marks of this folder.
+/// The coverage tables of the WAL modules.
 pub(crate) const TABLES: &[&Marks] = &[&log::MARKS, &recovery::MARKS];
 
-/// The sizes of a log. All limits are the host's facts: [`Options::check`] them once where they are configured.
+/// Size limits of a log. The host supplies them and validates them once, at configuration time, with
+/// [`Options::check`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Size of a new segment in bytes: a multiple of `block_bytes`, at most 2 GiB. Default 64 MiB: a hundred times the
-    /// largest usual batch, and zero-filled in a tenth of a second.
+    /// Size of a new segment in bytes: a multiple of `block_bytes`, at most 2 GiB. Default 64 MiB, which is a hundred
+    /// times the largest typical batch and takes about 0.1 s to zero-fill.
     pub segment_bytes: u32,
-    /// The longest batch, header and padding included: at most `segment_bytes` and 64 MiB. Default 16 MiB.
+    /// Maximum batch size, including header and padding: at most `segment_bytes` and at most 64 MiB. Default 16 MiB.
     pub batch_bytes_max: u32,
-    /// The longest record in bytes. Default 15.5 MiB, half a MiB beyond what the values of one key may come to. One record
-    /// always fits in a batch.
+    /// Maximum record size in bytes. One record always fits in a batch. Default 15.5 MiB, which is 0.5 MiB more than
+    /// the maximum total size of one key's values.
     pub record_bytes_max: u32,
-    /// The most records of one batch, 1 to 65,536. Default 16,384. One sync carries hundreds of records well; the limit
-    /// bounds the index that recovery reads.
+    /// Maximum number of records per batch, 1 to 65,536. Default 16,384. One sync easily covers hundreds of records;
+    /// the limit bounds the index that recovery reads.
     pub batch_records_max: u32,
-    /// Batches start at multiples of this: a power of two, 512 to 65,536. Default 4,096: the page of the host's cache
-    /// and the sector of most disks, so that a torn write cannot reach a neighbour. Segments written with another
-    /// value stay readable.
+    /// Alignment of batches: a power of two from 512 to 65,536. Default 4,096, the page size of the host's cache and
+    /// the sector size of most disks, so that a torn write cannot corrupt an adjacent batch. Segments written with
+    /// another value remain readable.
     pub block_bytes: u32,
-    /// How many released segments are kept for reuse. Default 4: reuse costs a rename, a new segment costs its size
-    /// in zeros.
+    /// Number of released segments kept for reuse. Default 4. Reuse costs a rename, whereas a new segment must be
+    /// zero-filled.
     pub spare_segments_max: u32,
-    /// Mixed into the salts of the segments of this opening. Entropy in production, drawn from the seed in a
-    /// simulation; clients must not be able to guess it, and two openings should not share it.
+    /// Seed for the salts of segments created while the log is open. Random in production, and derived from the seed in
+    /// a simulation. It must be unguessable for clients, and should differ each time the log is opened.
     pub salt: u64,
-    /// Positions on an empty disk begin above this, and no store has applied less: see
-    /// [`crate::config::Config::counters_from`]. Default 0.
+    /// The initial position: on an empty disk, positions start above it, and no store has a lower applied position.
+    /// Default 0. See `Config::counters_from`.
     pub counts_from: u64,
 }
 
@@ -110,7 +114,7 @@ impl Default for Options {
     }
 }
 
-/// Which of the [`Options`] contradict each other. Nothing was opened.
+/// An invalid or inconsistent setting in [`Options`]. The log was not opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionsError {
     /// `block_bytes` is not a power of two from 512 to 65,536.
@@ -119,9 +123,9 @@ pub enum OptionsError {
     SegmentBytes,
     /// `batch_bytes_max` is above `segment_bytes` or above 64 MiB.
     BatchBytesMax,
-    /// A batch of one record of `record_bytes_max` is longer than `batch_bytes_max`.
+    /// A batch with a single record of `record_bytes_max` exceeds `batch_bytes_max`.
     RecordBytesMax,
-    /// `batch_records_max` is not within 1 to 65,536.
+    /// `batch_records_max` is outside the range 1 to 65,536.
     BatchRecordsMax,
 }
 
@@ -132,7 +136,7 @@ impl fmt::Display for OptionsError {
             Self::SegmentBytes => "segment_bytes must be a multiple of block_bytes and at most 2 GiB",
             Self::BatchBytesMax => "batch_bytes_max must be at most segment_bytes and at most 64 MiB",
             Self::RecordBytesMax => "a record of record_bytes_max must fit in batch_bytes_max with its header",
-            Self::BatchRecordsMax => "batch_records_max must be 1 to 65536",
+            Self::BatchRecordsMax => "batch_records_max must be from 1 to 65536",
         })
     }
 }
@@ -140,7 +144,7 @@ impl fmt::Display for OptionsError {
 impl core::error::Error for OptionsError {}
 
 impl Options {
-    /// Whether the sizes fit together.
+    /// Checks that the limits are valid and consistent.
     pub fn check(&self) -> Result<(), OptionsError> {
         if !self.block_bytes.is_power_of_two() || !(512..=65_536).contains(&self.block_bytes) {
             return Err(OptionsError::BlockBytes);

@@ -1,7 +1,7 @@
-//! Finding batches on a disk that may be damaged anywhere.
+//! Batch reader for recovery: finds batches on a disk that may be corrupt anywhere.
 //!
-//! Knows where batches can stand and which of them continue the log; what that means for the records is decided in
-//! `recovery.rs`. Holds one window of the disk.
+//! It determines where batches can start and which ones continue the log. The `recovery` module decides what that means
+//! for the records. It buffers one window of the disk.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -11,15 +11,15 @@ use bytes::Bytes;
 use super::format::{self, HEADER_BYTES, Header, SECTOR_BYTES};
 use super::{Disk, DiskError, SegmentId};
 
-/// Read ahead by so much at first, and by twice as much each time that the reading goes on: a short log is not read to the end
-/// of its segment, and a long one at the disk's speed.
+/// Bounds on the read-ahead size, which doubles with each sequential read. A short log is thus not read to the end of
+/// its segment, and a long one is read at disk speed.
 const WINDOW_BYTES: Range<u64> = 8 << 10..256 << 10;
 
-/// A segment on the disk.
+/// A segment file found on the disk.
 #[derive(Clone, Copy)]
 pub(super) struct SegmentFile {
     pub(super) id: SegmentId,
-    /// How much of it can be read.
+    /// The number of readable bytes.
     pub(super) bytes: u64,
 }
 
@@ -29,16 +29,16 @@ impl SegmentFile {
     }
 }
 
-/// Reads through a window, so that walking small batches is not one disk call each.
+/// A buffered reader, so that iterating over small batches does not cost one disk call each.
 pub(super) struct Reader<'disk, D: ?Sized> {
     pub(super) disk: &'disk mut D,
     pub(super) segments: Vec<SegmentFile>,
-    /// The magic of the format that is read. Batches of any other format are not seen.
+    /// The magic of the format being read. Batches in other formats are ignored.
     magic: [u8; 4],
     window: Window,
-    /// How far the next window reaches.
+    /// The current read-ahead size in bytes.
     ahead: u64,
-    /// The batch that has told the format, until somebody reads it.
+    /// The batch that was read to detect the format, cached until it is requested.
     known: Option<Batch>,
 }
 
@@ -54,17 +54,17 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         Self { disk, segments, magic: format::MAGIC, window: Window::default(), ahead: WINDOW_BYTES.start, known: None }
     }
 
-    /// The same reader, for batches of format 1.
+    /// Switches the reader to batches of format 1.
     pub(super) fn for_format_1(self) -> Self {
         Self { magic: format::MAGIC_OF_FORMAT_1, known: None, ..self }
     }
 
-    /// Exactly `count` bytes, or None where the segment ends before.
+    /// Returns exactly `count` bytes, or `None` if the segment is too short.
     pub(super) fn bytes(&mut self, segment: usize, offset: u64, count: u64) -> Result<Option<Bytes>, DiskError> {
         Ok(self.reach(segment, offset, count)?.map(|part| self.window.bytes.slice(part)))
     }
 
-    /// Moves the window so that it has these bytes, and says where in it they are.
+    /// Moves the window to cover the requested bytes, and returns their range within it.
     fn reach(&mut self, segment: usize, offset: u64, count: u64) -> Result<Option<Range<usize>>, DiskError> {
         let found = self.segments[segment];
         if offset.checked_add(count).is_none_or(|end| end > found.bytes) {
@@ -81,11 +81,11 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         }
         let from = (offset - self.window.from) as usize;
         let to = from + count as usize;
-        // A disk that returns less than it said it had is damaged there, not at an end.
+        // A read that is shorter than the reported length indicates corruption, not the end of the segment.
         Ok((to <= self.window.bytes.len()).then_some(from..to))
     }
 
-    /// The batch at this place, if there is one.
+    /// Returns the batch at this offset, if there is a valid one.
     pub(super) fn batch(&mut self, segment: usize, offset: u64) -> Result<Option<Batch>, DiskError> {
         let known = self.known.take_if(|batch| (batch.segment, batch.offset()) == (segment, offset));
         if known.is_some() {
@@ -94,7 +94,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         let found = self.segments[segment];
         let Some(fixed) = self.reach(segment, offset, u64::from(HEADER_BYTES))? else { return Ok(None) };
         let (at, room) = (offset as u32, found.bytes - offset);
-        // A search looks at every sector, so it looks into the window instead of taking a part of it.
+        // A search checks every sector, so borrow from the window instead of slicing it.
         let Some(length) = format::header_bytes(self.magic, &self.window.bytes[fixed], found.id, at, room) else {
             return Ok(None);
         };
@@ -103,7 +103,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         Ok(decoded.map(|(header, checksum)| Batch { segment, header, checksum }))
     }
 
-    /// The number of another format that wrote this log, if one did: the first batch of any segment tells.
+    /// Returns the log's format version if it is not the current one. The first batch of any segment determines it.
     pub(super) fn other_format(&mut self) -> Result<Option<u8>, DiskError> {
         for segment in 0..self.segments.len() {
             self.known = self.batch(segment, 0)?;
@@ -121,8 +121,8 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         Ok(None)
     }
 
-    /// The batch that continues the log behind `newest`: the one that stands there, else the first of a later segment,
-    /// else whatever is found behind damage.
+    /// Returns the batch that continues the log after `newest`. Tries the adjacent offset, then the start of each later
+    /// segment, and finally searches past any corruption.
     pub(super) fn next_after(&mut self, newest: Option<&Batch>, start: usize) -> Result<Option<Batch>, DiskError> {
         let (segment, offset) = newest.map_or((start, 0), |batch| (batch.segment, batch.end()));
         if segment >= self.segments.len() {
@@ -145,7 +145,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         self.search(newest, segment, offset)
     }
 
-    /// Looks for any batch that continues the log, from this place to the end of the disk.
+    /// Searches from this offset to the end of the last segment for a batch that continues the log.
     fn search(&mut self, newest: Option<&Batch>, segment: usize, offset: u64) -> Result<Option<Batch>, DiskError> {
         let mut offset = offset;
         for segment in segment..self.segments.len() {
@@ -162,8 +162,8 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         Ok(None)
     }
 
-    /// The first sector from here on that may begin a batch, as far as the window shows: no magic begins with a zero. Every start
-    /// searches all that was set aside and never written.
+    /// Skips the sectors in the window that start with a zero byte, since no magic does. This matters because every
+    /// startup searches all preallocated, unwritten space.
     fn past_blanks(&self, segment: usize, offset: u64) -> u64 {
         let within = offset.checked_sub(self.window.from).filter(|_| self.window.segment == segment);
         let rest = within.and_then(|within| self.window.bytes.get(within as usize..)).unwrap_or_default();
@@ -171,7 +171,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         offset + blanks as u64 * u64::from(SECTOR_BYTES)
     }
 
-    /// Whether something that claims to be a batch of this segment stands here, readable or not.
+    /// Returns whether a batch header of this segment starts here, even if its checksum is invalid.
     pub(super) fn is_claimed(&mut self, segment: usize, offset: u64) -> Result<bool, DiskError> {
         let found = self.segments[segment];
         let fixed = self.bytes(segment, offset, u64::from(HEADER_BYTES))?;
@@ -180,7 +180,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
     }
 }
 
-/// A batch whose header and index are sound.
+/// A batch whose header and index are valid.
 #[derive(Clone)]
 pub(super) struct Batch {
     pub(super) segment: usize,
@@ -198,10 +198,10 @@ impl Batch {
     }
 }
 
-/// Whether `batch` may stand behind `newest`, with or without others between them. Before the first batch anything may.
+/// Returns whether `batch` can come after `newest`, directly or with a gap. If there is no `newest`, any batch can.
 ///
-/// What was cut away in an earlier life, could not be read then and can be read now, fails one of the three: its number
-/// or its records have been given again, or it continues a batch that is not the one before it.
+/// A batch that an earlier recovery dropped as unreadable, but that is readable now, fails one of the three checks: its
+/// batch number or its positions have been reused, or its `previous` checksum does not match.
 fn continues(newest: Option<&Batch>, batch: &Batch) -> bool {
     newest.is_none_or(|newest| {
         let is_next = batch.header.batch == newest.header.batch + 1;
@@ -211,7 +211,7 @@ fn continues(newest: Option<&Batch>, batch: &Batch) -> bool {
     })
 }
 
-/// Whether `batch` may stand behind `newest` with no record between them.
+/// Returns whether `batch` can come after `newest` with no record missing in between.
 fn follows(newest: Option<&Batch>, batch: &Batch) -> bool {
     continues(newest, batch) && newest.is_none_or(|newest| batch.header.mark() == newest.header.last())
 }

@@ -1,11 +1,11 @@
-//! Opening a log: reading back what a disk remembers, and telling a torn tail from a loss.
+//! WAL recovery: reads the log back and distinguishes a torn tail from data loss.
 //!
-//! Walk the batches in order. Where the next one cannot be read, look further, in steps of one sector and through all
-//! later segments, for any batch that continues the log. SegmentFile: something that was durable has been damaged, and the
-//! positions say exactly what is missing. Not found: this is the end of the log, and what stands there is a tail that
-//! was being written when the lights went out.
+//! Recovery reads the batches in order. If the next one is unreadable, it searches sector by sector, through all later
+//! segments, for a batch that continues the log. If it finds one, durable data has been corrupted, and the positions
+//! show exactly what is missing. If not, the log ends here, and the remainder is a torn tail that was being written at
+//! the time of the crash.
 //!
-//! State: only while [`Log::open`] runs, one window of the disk and at most one batch in memory.
+//! State: one window of the disk and at most one batch, held only while [`Log::open`] runs.
 
 use crate::types::id::LogPosition;
 use alloc::vec::Vec;
@@ -21,73 +21,75 @@ use super::log::Held;
 use super::reader::{Batch, Reader, SegmentFile};
 use super::{Disk, DiskError, Log, Options, OptionsError, SegmentId};
 
-/// Losses named one by one; beyond, the last entry widens. A disk that lost more has lost everything.
+/// Maximum number of losses reported individually. Beyond it the last entry is widened; such a disk is effectively
+/// lost.
 const LOST_MAX: usize = 1_024;
 
-/// A record as it was appended.
+/// A record read back from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where it stands.
+    /// Its position in the log.
     pub position: LogPosition,
     /// The label it was appended with.
     pub label: u32,
-    /// Its bytes. They share a read buffer of up to one batch: copy what is kept for long.
+    /// Its content. This shares a read buffer as large as a batch, so copy anything that is kept for long.
     pub bytes: Bytes,
 }
 
-/// Records that were durable, perhaps acknowledged, and cannot be read any more.
+/// A range of records that were durable, possibly acknowledged, and are no longer readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lost {
-    /// The first of them.
+    /// The first lost position.
     pub first: LogPosition,
-    /// The last of them. None: everything from `first` on, nobody knows how far.
+    /// The last lost position, or `None` if the loss extends from `first` to an unknown end.
     pub last: Option<LogPosition>,
-    /// The label, where one record was damaged and its index entry was not.
+    /// The label, if a single record is corrupt and its index entry is intact.
     pub label: Option<u32>,
 }
 
-/// A batch that had begun to be written and was cut away. Nothing in it had been acknowledged.
+/// A partially written batch that recovery truncated. Nothing in it had been acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// Where it stood.
+    /// The segment that contained it.
     pub segment: SegmentId,
-    /// Where in the segment.
+    /// Its offset in the segment.
     pub offset: u32,
-    /// How many records it had, if its header could be read.
+    /// Its number of records, if its header was readable.
     pub records: Option<u32>,
 }
 
-/// What opening the log found out.
+/// The result of recovering a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "a loss that nobody looks at is a silent loss"]
+#[must_use = "check `lost`, or data loss goes unnoticed"]
 pub struct Recovered {
-    /// The newest position found, 0 for an empty log.
+    /// The newest position found, or 0 for an empty log.
     pub last: LogPosition,
-    /// How many records were handed over.
+    /// The number of records passed to the caller.
     pub records: u64,
-    /// Acknowledged state that is damaged, oldest first, without anything at or below `applied`. All other records
-    /// were handed over. The log is usable, and will report the same again until those segments are released; whether
-    /// the node can go on with it is the store's decision, before it appends anything.
+    /// Corrupt acknowledged records above `applied`, oldest first. All other records were passed to the caller.
+    ///
+    /// The log remains usable, and reports the same losses until their segments are released. The store must decide
+    /// whether the node can continue before it appends anything.
     pub lost: Vec<Lost>,
     /// The torn tail, if there was one.
     pub cut: Option<Cut>,
 }
 
-/// Why a log could not be opened. Nothing that was readable before has been changed.
+/// An error while opening a log. Data that was readable before is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenError {
-    /// The options contradict each other.
+    /// The options are invalid.
     Options(OptionsError),
-    /// The disk failed. Try again, or count the disk as lost.
+    /// The disk failed. Retry, or treat the disk as lost.
     Disk(DiskError),
-    /// Another version wrote this log, in a format that this one does not read.
+    /// Another version wrote this log, in a format that this version cannot read.
     Format {
-        /// The number of its format.
+        /// The log's format version.
         theirs: u8,
     },
-    /// Two segments claim this place in the log: files of different logs, or of a backup, were mixed.
+    /// Two segments have the same sequence number: files from different logs, or from a backup, were mixed.
     Mixed {
-        /// The sequence number of both.
+        /// The duplicated sequence number.
         sequence: u64,
     },
 }
@@ -99,11 +101,15 @@ impl fmt::Display for OpenError {
             Self::Disk(error) => error.fmt(f),
             Self::Format { theirs } => write!(
                 f,
-                "it is written in format {theirs} and this version reads format {}: start the version that wrote it, or \
-                 set log and tree aside and let the node begin anew",
+                "the log has format {theirs}, but this version reads format {}; start the version that wrote it, or \
+                 move the log and tree directories away to start the node empty",
                 format::FORMAT
             ),
-            Self::Mixed { sequence } => write!(f, "two segments claim place {sequence} of the log"),
+            Self::Mixed { sequence } => write!(
+                f,
+                "two log segments have sequence number {sequence}; files from different logs or from a backup may \
+                 be mixed"
+            ),
         }
     }
 }
@@ -117,12 +123,12 @@ impl From<DiskError> for OpenError {
 }
 
 impl Log {
-    /// Reads the log of a disk, hands every readable record above `applied` to `on_record` in order, and cuts a torn
-    /// tail durably. A disk without segments gives an empty log.
+    /// Recovers the log on `disk`. Passes every readable record above `applied` to `on_record` in order, and durably
+    /// truncates a torn tail. A disk without segments yields an empty log.
     ///
-    /// `applied` is what the store below has durably: records at or below it are skipped unread, and new records get
-    /// positions above it. Act on the records (answer, vote, acknowledge) only once `open` has returned Ok: only then
-    /// are they known to be durable.
+    /// `applied` is the position that the store has flushed durably. Records at or below it are skipped without being
+    /// read, and new records get higher positions. Do not act on the records (reply, vote, acknowledge) until `open`
+    /// returns `Ok`: only then are they known to be durable.
     pub fn open<D: Disk + ?Sized>(
         disk: &mut D,
         options: Options,
@@ -146,8 +152,8 @@ impl Log {
     }
 }
 
-/// The format number of a log that [`Log::open`] cannot open because another release wrote it. `None` for the current
-/// format and for an empty log. Writes nothing.
+/// Returns the format version of a log that [`Log::open`] cannot open because another release wrote it. Returns `None`
+/// for the current format and for an empty log. Writes nothing.
 ///
 /// # Errors
 /// [`OpenError::Disk`] or [`OpenError::Mixed`].
@@ -162,12 +168,12 @@ pub fn foreign_format<D: Disk + ?Sized>(disk: &mut D) -> Result<Option<u8>, Open
             return Ok(None);
         }
     }
-    // No segment begins with a readable batch. A damaged log of format 1 must not be taken for an empty one.
+    // No segment starts with a readable batch. A corrupt format 1 log must not be mistaken for an empty one.
     Ok(reader.for_format_1().next_after(None, 0)?.map(|_| 1))
 }
 
-/// Passes every readable record above `applied` of a format 1 log to `on_record`, in order. Torn tails and losses are
-/// told apart as in [`Log::open`], but nothing is written.
+/// Passes every readable record above `applied` of a format 1 log to `on_record`, in order. Distinguishes torn tails
+/// from losses as [`Log::open`] does, but writes nothing.
 ///
 /// # Errors
 /// [`OpenError::Disk`] or [`OpenError::Mixed`].
@@ -188,7 +194,7 @@ fn list<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
     ids.sort_unstable();
     let mut segments: Vec<SegmentFile> = Vec::with_capacity(ids.len());
     for id in ids {
-        // The last number has no successor: no log of ours came that far.
+        // The maximum sequence number has no successor, and no real log reaches it.
         if id.sequence == u64::MAX || segments.last().is_some_and(|before| before.id.sequence == id.sequence) {
             return Err(OpenError::Mixed { sequence: id.sequence });
         }
@@ -198,17 +204,17 @@ fn list<D: Disk + ?Sized>(disk: &mut D) -> Result<Vec<SegmentFile>, OpenError> {
     Ok(segments)
 }
 
-/// How far the walk has come.
+/// The state of a recovery scan.
 struct Walk<'disk, D: ?Sized> {
     reader: Reader<'disk, D>,
     applied: LogPosition,
-    /// Segments before this one hold nothing above `applied`.
+    /// Index of the first segment to read. Earlier ones contain nothing above `applied`.
     start: usize,
     /// The newest batch accepted.
     newest: Option<Batch>,
-    /// The batch that ends the walk because its records were never all written. Its header still proves its mark.
+    /// The incompletely written batch that ended the scan. Its header still proves the earlier records durable.
     torn: Option<Batch>,
-    /// The newest position in each segment, as far as known.
+    /// The newest known position in each segment.
     last_in: Vec<LogPosition>,
     recovered: Recovered,
     reached: Reached,
@@ -224,16 +230,16 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
 
     fn run(&mut self, on_record: &mut dyn FnMut(Record)) -> Result<(), DiskError> {
         self.start = self.find_start()?;
-        sometimes!(self.reached, self.start > 0, "recovery: old segments are skipped unread");
+        sometimes!(self.reached, self.start > 0, "recovery: old segments are skipped without being read");
         while let Some(batch) = self.reader.next_after(self.newest.as_ref(), self.start)? {
             sometimes!(
                 self.reached,
                 self.newest.as_ref().is_some_and(|newest| newest.segment < batch.segment),
-                "recovery: the log goes on in the next segment"
+                "recovery: the log continues in the next segment"
             );
-            sometimes!(self.reached, batch.header.index.is_empty(), "recovery: a mark is read");
+            sometimes!(self.reached, batch.header.index.is_empty(), "recovery: a commit marker is read");
             if !self.take(&batch, on_record)? {
-                sometimes!(self.reached, "recovery: the newest batch was never all written");
+                sometimes!(self.reached, "recovery: the newest batch is incomplete");
                 self.recovered.last = batch.header.mark();
                 self.torn = Some(batch);
                 break;
@@ -245,8 +251,8 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         Ok(())
     }
 
-    /// The last segment whose first record is not wanted, so that all before it need not be read. Never one that was
-    /// just begun: its first batch may be torn.
+    /// Returns the last segment whose first record is already applied, so that earlier segments can be skipped. This is
+    /// never a newly started segment, whose first batch may be torn.
     fn find_start(&mut self) -> Result<usize, DiskError> {
         for segment in (0..self.reader.segments.len()).rev() {
             let first = self.reader.batch(segment, 0)?;
@@ -257,16 +263,16 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         Ok(0)
     }
 
-    /// Hands over the records of a batch. False if the batch is a torn tail.
+    /// Passes the records of a batch to `on_record`. Returns `false` if the batch is a torn tail.
     fn take(&mut self, batch: &Batch, on_record: &mut dyn FnMut(Record)) -> Result<bool, DiskError> {
         let wanted = batch.header.last() > self.applied;
         let damaged = if wanted { self.damaged_records(batch)? } else { Vec::new() };
         let expected = self.newest.as_ref().map_or(self.applied, |newest| newest.header.last()).next();
         if batch.header.first > expected {
-            sometimes!(self.reached, "recovery: batches are missing before a sound one");
+            sometimes!(self.reached, "recovery: batches are missing before a valid one");
             self.lose(Lost { first: expected, last: Some(batch.header.mark()), label: None });
         }
-        // A batch was durable if another came after it, or if the store below has some of it.
+        // A batch was durable if another one follows it, or if the store has flushed part of it.
         let proven = damaged.is_empty()
             || batch.header.first <= self.applied
             || self.reader.next_after(Some(batch), self.start)?.is_some();
@@ -276,7 +282,7 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         sometimes!(
             self.reached,
             !wanted && !batch.header.index.is_empty(),
-            "recovery: a batch that the tree has already"
+            "recovery: a batch is already applied to the tree"
         );
         if wanted {
             self.hand_over(batch, &damaged, on_record)?;
@@ -284,7 +290,7 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         Ok(true)
     }
 
-    /// Which records above `applied` do not match their checksums, by their place in the index.
+    /// Returns the indexes of the records above `applied` that fail their checksums.
     fn damaged_records(&mut self, batch: &Batch) -> Result<Vec<usize>, DiskError> {
         let Some(bytes) = self.reader.bytes(batch.segment, batch.offset(), u64::from(batch.header.bytes))? else {
             return Ok((0..batch.header.index.len()).collect());
@@ -305,11 +311,11 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         let mut damaged = damaged.iter().copied().peekable();
         for (at, (position, from, entry)) in placed(&batch.header).enumerate() {
             if damaged.next_if_eq(&at).is_some() {
-                sometimes!(self.reached, "recovery: a damaged record is named");
+                sometimes!(self.reached, "recovery: a corrupt record is reported");
                 self.lose(Lost { first: position, last: Some(position), label: Some(entry.label) });
             } else if position > self.applied {
-                // The window may have moved while looking for proof, so these bytes may be a second reading: a disk
-                // that answers differently now is caught like any other damage.
+                // The window may have moved during the search for a later batch, so these bytes may come from a second
+                // read. Verify them again in case the disk returned different data.
                 let record = bytes.as_ref().map(|bytes| bytes.slice(from..from + entry.bytes as usize));
                 match record.filter(|record| crc32c::crc32c(record) == entry.checksum) {
                     Some(bytes) => {
@@ -335,45 +341,50 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         }
     }
 
-    /// A log always holds the newest position that the store below has, and files of their full size.
+    /// Reports an unbounded loss if the log ends before the store's flushed position, or if a segment at its end is
+    /// truncated.
     fn report_behind(&mut self) {
         let tail = self.newest.as_ref().map_or(0, |newest| newest.segment);
         let shortened = self.reader.segments[tail.min(self.reader.segments.len())..].iter().any(|s| !s.is_whole());
         if shortened || self.recovered.last < self.applied {
-            sometimes!(self.reached, "recovery: the log ends before what the tree has");
+            sometimes!(self.reached, "recovery: the log ends before the tree's flushed position");
             self.lose(Lost { first: self.recovered.last.next(), last: None, label: None });
         }
     }
 
-    /// Makes the end of the log certain: the newest batch is durable, a mark behind it proves it, and no torn batch is
-    /// left that could come back.
+    /// Finalizes the tail: makes the newest batch durable, writes a commit marker after it, and erases any torn batch
+    /// that could reappear.
     ///
-    /// In this order: the mark must not be there before what it proves, and a torn batch may be the only proof of what
-    /// is lost until the mark is there.
+    /// The order matters. The marker must not be durable before the batch it covers, and until the marker is durable, a
+    /// torn batch may be the only evidence of a loss.
     fn settle_tail(&mut self, block_bytes: u32) -> Result<(), DiskError> {
         let ends = self.ends();
         ends.iter().try_for_each(|(segment, offset)| self.note_cut(*segment, *offset))?;
         let mut is_marked = false;
         if let Some(newest) = self.newest.clone() {
-            // What was just read may exist in a page cache only, with pages that a failed sync left looking clean: a
-            // sync alone would not bring them to the disk.
+            // The batch just read may exist only in the page cache, in pages that a failed sync left marked clean. A
+            // sync alone would not write them.
             let bytes = self.reader.bytes(newest.segment, newest.offset(), u64::from(newest.header.bytes))?;
             let id = self.reader.segments[newest.segment].id;
             self.reader.disk.write(id, newest.offset(), bytes.as_slice())?;
             self.reader.disk.sync(id)?;
-            // A mark says that nothing of the log is behind it. Where more was lost than anybody knows, that would be
-            // a claim, and the next opening would find nothing missing.
+            // A commit marker asserts that the log ends there. Do not write one if the extent of a loss is unknown, or
+            // the next recovery would not detect the loss.
             let is_end_known = self.recovered.lost.iter().all(|lost| lost.last.is_some());
             is_marked = is_end_known && self.write_mark(&newest, block_bytes)?;
         }
         sometimes!(
             self.reached,
             is_marked && self.recovered.lost.is_empty() && self.recovered.cut.is_some(),
-            "recovery: a mark covers the torn tail"
+            "recovery: a commit marker overwrites the torn tail"
         );
-        sometimes!(self.reached, self.newest.is_some() && !is_marked, "recovery: no mark behind the newest batch");
+        sometimes!(
+            self.reached,
+            self.newest.is_some() && !is_marked,
+            "recovery: no commit marker is written after the newest batch"
+        );
         if !is_marked && !self.recovered.lost.is_empty() {
-            sometimes!(self.reached, "recovery: a loss without a mark is left as it is");
+            sometimes!(self.reached, "recovery: a loss without a commit marker is left untouched");
             return Ok(());
         }
         for (segment, offset) in ends {
@@ -381,7 +392,7 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
             let is_overwritten = self.newest.as_ref().is_some_and(|n| n.segment == segment && n.offset() == offset);
             if !is_overwritten && offset + u64::from(SECTOR_BYTES) <= found.bytes {
                 sometimes!(self.reached, "recovery: the start of a later segment is cleared");
-                // Even where zeros are read: they may come from an earlier attempt whose sync failed.
+                // Write even if the sector reads as zeros: they may come from an earlier attempt whose sync failed.
                 let zeros = Bytes::from_static(&[0; SECTOR_BYTES as usize]);
                 self.reader.disk.write(found.id, offset, &[zeros])?;
                 self.reader.disk.sync(found.id)?;
@@ -390,11 +401,11 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         Ok(())
     }
 
-    /// Writes a batch without records behind `newest`, over whatever torn batch stands there. It is one sector, so it
-    /// is there or not. False if there is no room.
+    /// Writes a commit marker after `newest`, overwriting any torn batch. The write is one sector and therefore atomic.
+    /// Returns `false` if the segment has no space left.
     fn write_mark(&mut self, newest: &Batch, block_bytes: u32) -> Result<bool, DiskError> {
         let found = self.reader.segments[newest.segment];
-        // The batch after it starts at a block again, even if an earlier life had smaller ones.
+        // Align the next batch to a block, even if the log was written with a smaller block size before.
         let end = (newest.end() + u64::from(SECTOR_BYTES)).next_multiple_of(u64::from(block_bytes));
         if end > found.bytes {
             return Ok(false);
@@ -416,8 +427,8 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         Ok(true)
     }
 
-    /// Where a batch that must not come back could stand: behind the newest, at the start of each later segment, and
-    /// where the torn one was found. In order of segments.
+    /// Returns the locations where a stale batch could reappear, in segment order: after the newest batch, at the start
+    /// of each later segment, and where the torn batch was found.
     fn ends(&self) -> Vec<(usize, u64)> {
         let tail = self.newest.as_ref().map(|newest| (newest.segment, newest.end()));
         let later = tail.map_or(0, |(segment, _)| segment + 1)..self.reader.segments.len();
@@ -432,7 +443,7 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
     fn note_cut(&mut self, segment: usize, offset: u64) -> Result<(), DiskError> {
         if self.recovered.cut.is_none() && self.reader.is_claimed(segment, offset)? {
             let records = self.reader.batch(segment, offset)?.map(|batch| batch.header.index.len() as u32);
-            sometimes!(self.reached, "recovery: a torn batch is cut");
+            sometimes!(self.reached, "recovery: a torn batch is truncated");
             let segment = self.reader.segments[segment].id;
             self.recovered.cut = Some(Cut { segment, offset: offset as u32, records });
         }
@@ -447,12 +458,13 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         log.appended = log.synced;
         log.sequence_next = segments.last().map_or(1, |newest| newest.id.sequence + 1);
         let in_use = self.newest.as_ref().map_or(0, |newest| newest.segment + 1);
-        // Behind the tail stand segments prepared and never used, or begun with a batch that was cut. Recycling gives
-        // them new names, which is a durable cut; those that do not fit wait in front for the first release.
+        // Segments after the tail were preallocated and never used, or start with a truncated batch. Recycling renames
+        // them, which durably invalidates their content. Those that cannot become spares go to the front and are freed
+        // by the first release.
         for found in &segments[in_use..] {
             let fits = found.is_whole() && found.id.bytes == log.options.segment_bytes;
             if fits && log.spares.len() < log.options.spare_segments_max as usize {
-                sometimes!(log.reached, "recovery: a segment that was never used is kept");
+                sometimes!(log.reached, "recovery: an unused segment is kept as a spare");
                 log.spares.push_back(found.id);
             } else {
                 sometimes!(log.reached, "recovery: unused segments wait for the first release");
@@ -461,7 +473,7 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
         }
         let mut last = LogPosition::ZERO;
         for (at, found) in segments[..in_use].iter().enumerate() {
-            // Segments that were skipped unread hold nothing above `applied`.
+            // Skipped segments contain nothing above `applied`.
             last = last.max(if at < self.start { self.applied } else { self.last_in[at] });
             log.held.push_back(Held { id: found.id, last, whole: found.is_whole() });
         }
@@ -472,13 +484,14 @@ impl<'disk, D: Disk + ?Sized> Walk<'disk, D> {
             let tail = newest.end().next_multiple_of(u64::from(log.options.block_bytes));
             let found = segments[newest.segment];
             log.tail = (found.is_whole() && tail <= found.bytes).then_some(tail as u32);
-            sometimes!(log.reached, log.unmarked, "recovery: the newest batch stays unproven");
+            sometimes!(log.reached, log.unmarked, "recovery: the newest batch still needs a commit marker");
         }
         log
     }
 }
 
-/// LogPosition, place in the batch and index entry of each record. [`format::decode`] has checked that they fit.
+/// Returns the position, offset in the batch and index entry of each record. [`format::decode`] has checked that the
+/// records fit.
 fn placed(header: &Header) -> impl Iterator<Item = (LogPosition, usize, format::Entry)> {
     let start = (header.first, header.payload_at() as usize);
     header.index.iter().scan(start, |(position, from), entry| {
@@ -491,20 +504,20 @@ fn placed(header: &Header) -> impl Iterator<Item = (LogPosition, usize, format::
 
 marks! {
     behind super::log::MARKS;
-    "recovery: a batch that the tree has already",
-    "recovery: a damaged record is named",
-    "recovery: a loss without a mark is left as it is",
-    "recovery: a mark covers the torn tail",
-    "recovery: a mark is read",
-    "recovery: a segment that was never used is kept",
-    "recovery: a torn batch is cut",
-    "recovery: batches are missing before a sound one",
-    "recovery: no mark behind the newest batch",
-    "recovery: old segments are skipped unread",
-    "recovery: the log ends before what the tree has",
-    "recovery: the log goes on in the next segment",
-    "recovery: the newest batch stays unproven",
-    "recovery: the newest batch was never all written",
+    "recovery: a batch is already applied to the tree",
+    "recovery: a corrupt record is reported",
+    "recovery: a loss without a commit marker is left untouched",
+    "recovery: a commit marker overwrites the torn tail",
+    "recovery: a commit marker is read",
+    "recovery: an unused segment is kept as a spare",
+    "recovery: a torn batch is truncated",
+    "recovery: batches are missing before a valid one",
+    "recovery: no commit marker is written after the newest batch",
+    "recovery: old segments are skipped without being read",
+    "recovery: the log ends before the tree's flushed position",
+    "recovery: the log continues in the next segment",
+    "recovery: the newest batch still needs a commit marker",
+    "recovery: the newest batch is incomplete",
     "recovery: the start of a later segment is cleared",
     "recovery: unused segments wait for the first release",
 }

@@ -1,14 +1,14 @@
-//! Sets of write events of one key, as short as they can be.
+//! Compact sets of the write events of one key: version vectors with gaps.
 //!
-//! A reader's notes on a numbered series: "all up to 40, and 44". The events of one actor on a key are numbered, with
-//! gaps where it wrote other keys, so a run `first..=last` means every event of that actor *on this key* between the two.
-//! Most records have one run for each home that ever coordinated a write of the key, and it begins at the beginning.
+//! An actor numbers its events across all keys, so its events on one key are not consecutive. A run `first..=last`
+//! stands for every event of that actor *on this key* in that interval. Most records have one run, starting at 1, for
+//! each replica that has coordinated a write of the key.
 //!
-//! A run may reach over a gap only where somebody knows that nothing of this key lies in it, and only the actor itself
-//! does: see [`EventSet::follow`]. Everybody else lists a new event singly, until a record that has the longer run comes by.
+//! A run may span a gap only if the gap is known to contain no event of this key, and only the actor itself knows that:
+//! see [`EventSet::follow`]. Other nodes list a new event separately until they merge a record that has the longer run.
 //!
-//! Source: Preguica et al., *Dotted Version Vectors* (2010); the runs are those of Malkhi and Terry, *Concise Version
-//! Vectors in WinFS* (DISC 2005).
+//! See Preguica et al., *Dotted Version Vectors* (2010). The runs are from Malkhi and Terry, *Concise Version Vectors
+//! in WinFS* (DISC 2005).
 
 use super::{Actor, Dot};
 use crate::types::id::{Incarnation, NodeId};
@@ -16,11 +16,11 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-/// Events of one key: runs in order of actor and number, with room between any two of one actor.
+/// A set of events of one key, as runs sorted by actor and sequence number. Runs of one actor never overlap or touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventSet(Vec<Run>);
 
-/// Every event of this actor on the key from `first` to `last`.
+/// All events of one actor on the key from `first` to `last`, inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Run {
     actor: Actor,
@@ -36,7 +36,7 @@ impl core::fmt::Debug for Run {
     }
 }
 
-/// `n2.i9.1-4 n3.i7.2`.
+/// Formats the set as in `n2.i9.1-4 n3.i7.2`.
 impl core::fmt::Display for EventSet {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         for (at, run) in self.0.iter().enumerate() {
@@ -46,42 +46,42 @@ impl core::fmt::Display for EventSet {
     }
 }
 
-/// A run as bytes: node `u32`, incarnation, first and last `u64`, little-endian.
+/// Encoded size of a run: node as `u32`, then incarnation, first and last as `u64`, all little-endian.
 const RUN_BYTES: usize = 28;
 
 impl EventSet {
-    /// One event alone.
+    /// Returns a set with a single event.
     pub(crate) fn one(Dot { actor, sequence }: Dot) -> Self {
         Self(alloc::vec![Run { actor, first: sequence, last: sequence }])
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many runs stand for them.
+    /// Returns the number of runs.
     pub(crate) fn runs(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether this event is among them.
+    /// Returns whether the set contains `dot`.
     pub(crate) fn has(&self, dot: Dot) -> bool {
         self.run_of(dot.actor, dot.sequence, dot.sequence)
     }
 
-    /// Whether all of these are among them.
+    /// Returns whether this set is a superset of `other`.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         other.0.iter().all(|run| self.run_of(run.actor, run.first, run.last))
     }
 
     fn run_of(&self, actor: Actor, first: u64, last: u64) -> bool {
-        // The last run that begins at or before `first`.
+        // Find the last run that starts at or before `first`.
         let behind = self.0.partition_point(|run| (run.actor, run.first) <= (actor, first));
         behind.checked_sub(1).is_some_and(|at| self.0[at].actor == actor && last <= self.0[at].last)
     }
 
-    /// Takes in all of these.
+    /// Adds all events of `other`.
     pub(crate) fn join(&mut self, other: &Self) {
         if self.covers(other) {
             return;
@@ -91,7 +91,7 @@ impl EventSet {
         self.close_up();
     }
 
-    /// Runs that touch become one.
+    /// Merges overlapping and adjacent runs.
     fn close_up(&mut self) {
         self.0.dedup_by(|next, run| {
             let touches = next.actor == run.actor && next.first <= run.last.saturating_add(1);
@@ -102,15 +102,15 @@ impl EventSet {
         });
     }
 
-    /// The latest event of an actor; 0 where there is none.
+    /// Returns the highest sequence number of `actor`, or 0 if it has no events.
     pub(crate) fn latest(&self, actor: Actor) -> u64 {
         self.0.iter().rev().find(|run| run.actor == actor).map_or(0, |run| run.last)
     }
 
-    /// Takes in a new event whose actor says that `previous` was its last one of this key, 0 that there was none: a run
-    /// that reaches so far goes on.
+    /// Adds a new event, given the actor's `previous` event on this key (0 if none). If a run contains `previous`, it
+    /// is extended to the new event.
     pub(crate) fn follow(&mut self, Dot { actor, sequence }: Dot, previous: u64) {
-        assert!(previous < sequence, "an actor's events are numbered in their order");
+        assert!(previous < sequence, "an actor's sequence numbers increase");
         let first = match previous {
             0 => 1,
             _ if self.run_of(actor, previous, previous) => previous,
@@ -119,7 +119,7 @@ impl EventSet {
         self.join(&Self(alloc::vec![Run { actor, first, last: sequence }]));
     }
 
-    /// All but these.
+    /// Returns this set without `events`.
     pub(crate) fn without(&self, events: impl IntoIterator<Item = Dot>) -> Self {
         let mut runs = self.0.clone();
         for Dot { actor, sequence } in events {
@@ -132,7 +132,7 @@ impl EventSet {
         Self(runs)
     }
 
-    /// Leaves out all events of an actor from this one on: nobody can have seen them yet.
+    /// Removes this event and all later ones of its actor, because no client can have seen them yet.
     pub(crate) fn forget_from(&mut self, Dot { actor, sequence }: Dot) {
         self.0.retain_mut(|run| {
             if run.actor == actor {
@@ -142,14 +142,17 @@ impl EventSet {
         });
     }
 
-    /// How long its bytes are.
+    /// Returns the encoded size in bytes.
     pub(crate) fn encoded_bytes(&self) -> usize {
         2 + self.0.len() * RUN_BYTES
     }
 
-    /// Appends its bytes: how many runs, `u16`, then the runs.
+    /// Appends the encoding: the number of runs as `u16`, then the runs.
     pub(crate) fn put(&self, out: &mut impl BufMut) {
-        out.put_u16_le(u16::try_from(self.0.len()).expect("a key has few actors, and few siblings that leave gaps"));
+        out.put_u16_le(
+            u16::try_from(self.0.len())
+                .expect("a key has few actors and few siblings, so the number of runs fits in a u16"),
+        );
         for Run { actor, first, last } in &self.0 {
             out.put_u32_le(actor.node.0);
             out.put_u64_le(actor.incarnation.0);
@@ -158,7 +161,7 @@ impl EventSet {
         }
     }
 
-    /// Takes a set from the front of `bytes`; `None` for what [`Self::put`] does not write.
+    /// Decodes a set from the front of `bytes`. Returns `None` for input that [`Self::put`] could not have written.
     pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
         let mut runs = Vec::with_capacity(usize::from(count).min(bytes.len() / RUN_BYTES));
@@ -209,7 +212,7 @@ mod tests {
             let mut joined = set.clone();
             joined.join(&other);
             let union = a.union(&b).copied().collect();
-            prop_assert_eq!(&joined, &set_of(&union), "one set has one form");
+            prop_assert_eq!(&joined, &set_of(&union), "equal sets have the same representation");
             let mut bytes = Vec::new();
             joined.put(&mut bytes);
             prop_assert_eq!(bytes.len(), joined.encoded_bytes());
@@ -221,11 +224,14 @@ mod tests {
     fn a_run_goes_on_only_from_where_its_actor_was() {
         let mut set = EventSet::default();
         set.follow(dot(1, 4), 0);
-        assert!(set.has(dot(1, 1)) && set.has(dot(1, 4)), "nothing of the key came before");
+        assert!(
+            set.has(dot(1, 1)) && set.has(dot(1, 4)),
+            "the first event on a key covers all earlier sequence numbers"
+        );
         set.follow(dot(1, 9), 4);
         assert!(set.has(dot(1, 7)) && set.0.len() == 1);
         set.follow(dot(1, 20), 15);
-        assert!(!set.has(dot(1, 15)) && set.has(dot(1, 20)), "15 may be a value that nobody here has seen");
+        assert!(!set.has(dot(1, 15)) && set.has(dot(1, 20)), "event 15 may be a value that this replica has not seen");
         assert_eq!((set.latest(dot(1, 1).actor), set.latest(dot(2, 1).actor)), (20, 0));
         set.forget_from(dot(1, 9));
         assert_eq!(set.latest(dot(1, 1).actor), 8);

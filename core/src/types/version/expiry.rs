@@ -1,37 +1,38 @@
-//! When values end.
+//! Value expiry (TTL).
 //!
-//! The date on a carton of milk. It belongs to the write that it came with, and whoever changes it writes nothing else: two
-//! who do so at once settle it between themselves, and a value that is written meanwhile is not lost to either.
+//! An expiry belongs to one write and can be changed without rewriting the value. Concurrent changes of an expiry
+//! resolve by last-write-wins among themselves, and never overwrite a value written concurrently.
 //!
-//! Nobody judges a date but the coordinator of a read, by its clock. Homes take ended values away much later, when no clock
-//! that is right can call them fresh any more; what is left then is a deletion under the same version.
+//! Only the coordinator of a read decides whether a value has expired, using its own clock. Replicas remove expired
+//! values much later, when no correct clock could still consider them live. The value is then replaced by a tombstone
+//! with the same version.
 
 use super::Hlc;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-/// When the value of a write ends, as it was said last.
+/// The most recently set expiry of a write's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Expiry {
-    /// When that was said: of two expiries of one write the later word holds.
+    /// The HLC timestamp at which this expiry was set. Of two expiries of one write, the later one wins.
     pub said: Hlc,
-    /// Absent where it was said that the value does not end after all.
+    /// The expiry time, or `None` if the TTL was removed.
     pub ends: Option<Hlc>,
 }
 
-/// Where an expiry stands in bytes, and "never" in its place.
+/// The encoding of an expiry time of "never".
 const NEVER: u64 = u64::MAX;
 
 impl Expiry {
     pub(super) const BYTES: usize = 16;
 
-    /// Appends its bytes: when it was said, and when the value ends; all ones for never.
+    /// Appends the encoding: the time it was set, then the expiry time (all ones for never).
     pub(super) fn put(self, out: &mut impl BufMut) {
         out.put_u64_le(self.said.as_ticks());
         out.put_u64_le(self.ends.map_or(NEVER, Hlc::as_ticks));
     }
 
-    /// Takes what [`Self::put`] wrote from the front of `bytes`.
+    /// Decodes an expiry written by [`Self::put`] from the front of `bytes`.
     pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
         let said = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
         let ends = match bytes.try_get_u64_le().ok()? {

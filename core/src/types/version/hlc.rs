@@ -1,62 +1,64 @@
-//! The hybrid logical clock: calendar time where it can be, a counter where it must be.
+//! Hybrid logical clock (HLC): follows the wall clock when it can, and counts logically otherwise.
 //!
-//! A stamp is a `u64` of *ticks*, 1,000 to the microsecond. The clock shows the larger of "one tick after the last
-//! stamp" and "the wall now", so it never goes back, follows causality, and stays near the wall. A wall that jumps
-//! back only makes it count ticks until the wall has caught up.
+//! A timestamp is a `u64` of *ticks*, 1,000 per microsecond. The next timestamp is the larger of the last timestamp
+//! plus one tick and the current wall-clock time. The clock therefore never goes back, respects causality and stays
+//! close to the wall clock. If the wall clock jumps back, the HLC counts ticks until the wall clock catches up.
 //!
-//! State: the largest stamp given out, the largest reading of a peer, and the bound below which stamps may be given out.
-//! The bound is durable ahead of use ([`crate::stamps`]), so a restarted clock starts above everything it ever showed
-//! (invariant A4). A peer's reading may lie above the bound: it is remembered, the next stamp waits for a bound that
-//! covers it, and until then it is not shown to others.
-//! A peer's clock that runs ahead of our wall by more than the allowed drift is never adopted.
+//! State: the largest timestamp issued, the largest timestamp observed from a peer, and an upper bound on the
+//! timestamps that may be issued. The bound is made durable before use, so a restarted clock starts above every
+//! timestamp it ever exposed.
+//!
+//! A peer's timestamp may exceed the bound. It is remembered but not exposed to other nodes, and the next timestamp
+//! waits for a bound that covers it. A timestamp that is ahead of the local wall clock by more than the allowed drift
+//! is never adopted.
 
 use crate::types::time::{Duration, WallTime};
 use serde::{Deserialize, Serialize};
 
-/// A stamp of the hybrid clock, in ticks of a nanosecond's name (1,000 to the microsecond of wall time).
+/// An HLC timestamp, in ticks of nominally one nanosecond (1,000 per microsecond of wall-clock time).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Hlc(u64);
 
 const TICKS_PER_MICRO: u64 = 1_000;
 
 impl Hlc {
-    /// Before every stamp.
+    /// The lowest timestamp.
     pub const ZERO: Self = Self(0);
-    /// The largest stamp that is accepted from outside: half the range, so that no successor can overflow.
+    /// The largest timestamp accepted from outside: half the range, so that successors cannot overflow.
     pub const MAX: Self = Self(u64::MAX / 2);
 
-    /// A stamp of so many ticks, or `None` above [`Self::MAX`].
+    /// Creates a timestamp from ticks. Returns `None` above [`Self::MAX`].
     pub const fn from_ticks(ticks: u64) -> Option<Self> {
         if ticks <= Self::MAX.0 { Some(Self(ticks)) } else { None }
     }
-    /// In ticks.
+    /// Returns the timestamp in ticks.
     pub const fn as_ticks(self) -> u64 {
         self.0
     }
-    /// The stamp that the wall alone would give; saturates at [`Self::MAX`].
+    /// Converts a wall-clock time to a timestamp, saturating at [`Self::MAX`].
     pub const fn of_wall(wall: WallTime) -> Self {
         let ticks = wall.as_micros().saturating_mul(TICKS_PER_MICRO);
         if ticks <= Self::MAX.0 { Self(ticks) } else { Self::MAX }
     }
-    /// How far this stamp lies ahead of a wall, rounded up; zero if it does not.
+    /// Returns how far this timestamp is ahead of `wall`, rounded up, or zero if it is not ahead.
     pub const fn ahead_of(self, wall: WallTime) -> Duration {
         Duration::from_micros(self.0.saturating_sub(Self::of_wall(wall).0).div_ceil(TICKS_PER_MICRO))
     }
-    /// The span since an earlier stamp, rounded down; zero if that is not earlier.
+    /// Returns the time since `earlier`, rounded down, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0) / TICKS_PER_MICRO)
     }
-    /// The next stamp after this one.
+    /// Returns the timestamp one tick later.
     #[must_use]
     pub const fn successor(self) -> Self {
         Self(self.0 + 1)
     }
-    /// This stamp moved earlier; saturates at [`Self::ZERO`].
+    /// Subtracts `span`, saturating at [`Self::ZERO`].
     #[must_use]
     pub const fn earlier_by(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(span.as_micros().saturating_mul(TICKS_PER_MICRO)))
     }
-    /// This stamp moved later; saturates at [`Self::MAX`].
+    /// Adds `span`, saturating at [`Self::MAX`].
     #[must_use]
     pub const fn later_by(self, span: Duration) -> Self {
         let ticks = self.0.saturating_add(span.as_micros().saturating_mul(TICKS_PER_MICRO));
@@ -64,14 +66,14 @@ impl Hlc {
     }
 }
 
-/// A stamp runs ahead of our wall by more than the allowed drift. It was not adopted.
+/// A timestamp was rejected because it is ahead of the local wall clock by more than the allowed drift.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockAhead {
-    /// How far ahead, in microseconds.
+    /// The distance ahead of the wall clock, in microseconds.
     pub by_micros: u64,
 }
 
-/// A node's clock. See the module's page.
+/// A node's hybrid logical clock. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HybridClock {
     last: Hlc,
@@ -80,53 +82,55 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock that has never shown anything above `bound`, which is durable.
+    /// Recovers a clock from its durable `bound`, above which it has never exposed a timestamp.
     pub fn recover(bound: Hlc) -> Self {
         Self { last: bound, seen: Hlc::ZERO, bound }
     }
 
-    /// The largest stamp given out, or the bound this clock was recovered with.
+    /// Returns the largest timestamp issued, or the bound this clock was recovered with.
     pub fn last(&self) -> Hlc {
         self.last
     }
 
-    /// The largest reading of a peer since this clock was recovered, as far as the durable bound covers it.
+    /// Returns the largest timestamp observed from a peer since recovery, capped at the durable bound.
     pub fn heard(&self) -> Hlc {
         self.seen.min(self.bound)
     }
 
-    /// What this clock shows to others: the largest stamp given out or adopted, as far as the durable bound covers it.
+    /// Returns the timestamp exposed to other nodes: the largest one issued or adopted, capped at the durable bound.
     pub fn shown(&self) -> Hlc {
         self.last.max(self.heard())
     }
 
-    /// The bound below or at which stamps may be given out.
+    /// Returns the inclusive upper bound on the timestamps that may be issued.
     pub fn bound(&self) -> Hlc {
         self.bound
     }
 
-    /// Raises the bound, once the new one is durable.
+    /// Raises the bound. Call this only once the new bound is durable.
     pub fn allow(&mut self, bound: Hlc) {
-        assert!(bound >= self.bound, "a durable bound never goes back");
+        assert!(bound >= self.bound, "the durable clock bound never decreases");
         self.bound = bound;
     }
 
-    /// Goes on from an earlier stamp, under a lower bound that is durable: only a clock that had run away does that.
+    /// Resets the clock to an earlier timestamp, under a lower bound that is already durable. Used only for a clock
+    /// that ran far ahead.
     pub fn set_back(&mut self, to: Hlc, bound: Hlc) {
-        assert!(to <= bound && bound < self.bound, "it goes back, and its bound with it");
+        assert!(to <= bound && bound < self.bound, "a clock reset must lower the bound and stay within it");
         *self = Self { last: to, seen: Hlc::ZERO, bound };
     }
 
-    /// What the next stamp would be: above everything given out or adopted, and not behind the wall.
+    /// Returns the next timestamp without issuing it: above every timestamp issued or adopted, and not behind the wall
+    /// clock.
     pub fn preview(&self, wall: WallTime) -> Hlc {
         self.last.max(self.seen).successor().max(Hlc::of_wall(wall))
     }
 
-    /// Gives out a stamp above everything given out or adopted and above `floor`, or `None` while the durable bound is
-    /// too low.
+    /// Issues a timestamp above `floor` and above every timestamp issued or adopted. Returns `None` while the durable
+    /// bound is too low.
     ///
-    /// A `floor` above this clock (the tag of a register seen elsewhere) shapes the stamp without moving the clock:
-    /// one node's fast clock must not drag along every node that reads its versions.
+    /// A `floor` ahead of this clock, such as a register's tag from another node, raises the result but does not
+    /// advance the clock. Otherwise one node's fast clock would drag along every node that reads its versions.
     pub fn stamp(&mut self, wall: WallTime, floor: Hlc) -> Option<Hlc> {
         let own = self.preview(wall);
         if own > self.bound {
@@ -136,10 +140,10 @@ impl HybridClock {
         Some(own.max(floor.successor()))
     }
 
-    /// Adopts a peer's clock reading, unless it runs too far ahead of our wall.
+    /// Adopts a peer's timestamp, unless it is too far ahead of the local wall clock.
     ///
     /// # Errors
-    /// [`ClockAhead`]: the reading is more than `drift_max` ahead of `wall`; the clock is unchanged.
+    /// Returns [`ClockAhead`] if the timestamp is more than `drift_max` ahead of `wall`. The clock is unchanged.
     pub fn observe(&mut self, wall: WallTime, seen: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
         judge(wall, seen, drift_max)?;
         self.seen = self.seen.max(seen);
@@ -147,10 +151,10 @@ impl HybridClock {
     }
 }
 
-/// Whether a stamp is acceptable beside our wall.
+/// Checks that a timestamp is within the allowed drift of the local wall clock.
 ///
 /// # Errors
-/// [`ClockAhead`] when `stamp` is more than `drift_max` ahead of `wall`.
+/// Returns [`ClockAhead`] if `stamp` is more than `drift_max` ahead of `wall`.
 pub(crate) fn judge(wall: WallTime, stamp: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
     let limit = Hlc::of_wall(wall).later_by(drift_max);
     if stamp <= limit {
@@ -217,8 +221,12 @@ mod tests {
         let mut clock = HybridClock::recover(Hlc::of_wall(wall(10)));
         let reading = Hlc::of_wall(wall(300));
         clock.observe(wall(10), reading, DRIFT).unwrap();
-        assert_eq!(clock.stamp(wall(11), Hlc::ZERO), None, "a stamp below what was seen would be out of order");
-        assert_eq!(clock.shown(), Hlc::of_wall(wall(10)), "what no bound covers is not shown");
+        assert_eq!(
+            clock.stamp(wall(11), Hlc::ZERO),
+            None,
+            "a timestamp below an observed one would violate causal order"
+        );
+        assert_eq!(clock.shown(), Hlc::of_wall(wall(10)), "a timestamp above the durable bound must not be exposed");
         clock.allow(Hlc::of_wall(wall(400)));
         assert_eq!(clock.shown(), reading);
         assert_eq!(clock.stamp(wall(12), Hlc::ZERO), Some(reading.successor()));

@@ -1,13 +1,14 @@
-//! Versions: the names and the order of writes.
+//! Versions: the identity and order of writes.
 //!
-//! Every write event has a [`Dot`], the name that no other event will ever have, and a [`Version`], the place it takes
-//! in its key's order. The order is hybrid time first, then the dot, so it is total and equal on every node. `lww`
-//! keyspaces and the linearizable register use the same order; they differ only in how a coordinator chooses a version.
-//! Writes are ordered by version; what homes *hold* is not: a [`Record`] is summed up by a [`Summary`], which another may
-//! cover or not.
+//! Every write event has a [`Dot`], a globally unique identifier, and a [`Version`], its position in the key's order.
+//! Versions compare by HLC timestamp and then by dot, so the order is total and the same on every node. `lww` keyspaces
+//! and the linearizable register use the same order and differ only in how the coordinator chooses a version.
 //!
-//! Source: Kulkarni et al., *Logical Physical Clocks* (OPODIS 2014), for the stamp; Preguica et al., *Dotted Version
-//! Vectors* (2010), for the dot.
+//! The states of replicas are only partially ordered: a [`Record`] is described by a [`Summary`], which may or may not
+//! cover another.
+//!
+//! See Kulkarni et al., *Logical Physical Clocks* (OPODIS 2014), for the timestamp, and Preguica et al., *Dotted
+//! Version Vectors* (2010), for the dot.
 
 mod events;
 mod expiry;
@@ -28,36 +29,39 @@ use core::fmt;
 use core::str::FromStr;
 use serde::{Deserialize, Serialize};
 
-/// One life of one member: whoever creates write events.
+/// The creator of write events: one incarnation of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor {
-    /// Which member.
+    /// The member.
     pub node: NodeId,
-    /// Which of its lives.
+    /// The member's incarnation.
     pub incarnation: Incarnation,
 }
 
 impl Actor {
-    /// The actor of one of a member's copies of a partition, by its replica life. Who has lost a copy and been given another
-    /// does not know all that it wrote in the first one, so it must not speak for that: it has another name.
+    /// Returns the actor for one generation of this member's replica of a partition.
+    ///
+    /// A node that lost a replica and was given a new one no longer knows all the writes it made in the old one. It
+    /// uses a different actor, so that its new records do not claim to cover those writes.
     #[must_use]
     pub fn of_copy(self, life: Epoch) -> Self {
-        // The founding's is its own. Any odd number spreads the others over all lives that are drawn.
+        // The bootstrap generation keeps the incarnation. Any odd multiplier spreads later generations over the space
+        // of random incarnations.
         let spread = (life.0 - 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Self { incarnation: Incarnation(self.incarnation.0 ^ spread), ..self }
     }
 }
 
-/// The name of one write event: never used twice (invariant A1).
+/// The identifier of one write event. No two events of a key share a dot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Who created the event.
+    /// The actor that created the event.
     pub actor: Actor,
-    /// Which of its events; leased in durable blocks, so that a restart never repeats one.
+    /// The actor's event number. Reserved durably in blocks, so that a restart never reuses one.
     pub sequence: u64,
 }
 
-/// Where a write stands in its key's order. Also the *tag* of the linearizable register.
+/// The position of a write in its key's order. Also the *tag* of the linearizable register.
 ///
 /// ```
 /// use quorate_core::version::Version;
@@ -67,20 +71,20 @@ pub struct Dot {
 /// ```
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// Hybrid time of the write.
+    /// The HLC timestamp of the write.
     pub hlc: Hlc,
-    /// The write's name, which breaks ties.
+    /// The write's unique identifier, which breaks ties.
     pub dot: Dot,
 }
 
 impl Version {
-    /// What a home reports for a key it has never seen: below every version that a write can have.
+    /// The version a replica reports for a key it has never seen. Lower than the version of any write.
     pub const ABSENT: Self = Self {
         hlc: Hlc::ZERO,
         dot: Dot { actor: Actor { node: NodeId(0), incarnation: Incarnation(0) }, sequence: 0 },
     };
 
-    /// Whether this is [`Self::ABSENT`].
+    /// Returns whether this is [`Self::ABSENT`].
     pub fn is_absent(&self) -> bool {
         *self == Self::ABSENT
     }
@@ -99,7 +103,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// A text is not a version as [`Version`]'s `Display` writes it.
+/// The error returned when a string is not in the `Display` format of [`Version`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotAVersion;
 

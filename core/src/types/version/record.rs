@@ -1,12 +1,11 @@
-//! What a home keeps for a key: what was written and what it has seen.
+//! Records: a replica's state for one key, consisting of its values and their causal metadata.
 //!
-//! A record says itself of which kind it is, so that whoever stores, sends or repairs records needs no keyspace to read
-//! one. `lww` and `register` keyspaces keep one value under its version, and [`Record::join`] keeps the higher one;
-//! `siblings` keyspaces keep every value that nobody has replaced: see [`Siblings`]. Every kind's join is associative,
-//! commutative and idempotent (invariant A2), so a home may learn writes in any order, any number of times.
+//! A record carries its own kind, so storage, messaging and repair can handle it without knowing its keyspace. `lww`
+//! and `register` keyspaces store one versioned value, and [`Record::join`] keeps the higher version. `siblings`
+//! keyspaces store every value that has not been superseded: see [`Siblings`]. For every kind, `join` is associative,
+//! commutative and idempotent, so a replica may receive writes in any order and any number of times.
 //!
-//! Protocols never look for the greater of two records. They ask for summaries, whether one covers another, and for the
-//! join of both.
+//! Protocols never pick the greater of two records. They compare summaries with `covers`, and join the records.
 
 use super::siblings::{Siblings, VERSION_BYTES, put_version, take_version};
 use super::{Expiry, Hlc, Summary, Version};
@@ -15,21 +14,21 @@ use alloc::boxed::Box;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// What a write left behind.
+/// The payload of a write: a value or a tombstone.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// A value of 0 bytes to 1 MiB.
     Value(Bytes),
-    /// A deletion. Kept, so that an older write that arrives late stays buried.
+    /// A deletion. It is stored so that an older write arriving late cannot resurrect the key.
     Tombstone,
 }
 
-/// What a home holds of a key.
+/// A replica's state for one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Record {
-    /// One write, the newest.
+    /// The newest write (last-write-wins).
     Stamped(Stamped),
-    /// All writes that no other has replaced. Boxed, so that it costs the other kind nothing.
+    /// All writes that have not been superseded. Boxed to keep the enum small.
     Siblings(Box<Siblings>),
 }
 
@@ -39,30 +38,29 @@ impl From<Siblings> for Record {
     }
 }
 
-/// A version with its content.
+/// A single write: its version, content and expiry.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamped {
-    /// Where the write stands in the key's order.
+    /// The write's position in the key's order.
     pub version: Version,
-    /// What it wrote; a deletion, once a value that ends was taken away.
+    /// The written content. Becomes a tombstone when an expired value is removed.
     pub content: Content,
-    /// When the value ends, where that was ever said. Boxed, so that it costs the others nothing.
+    /// The value's expiry, if one was ever set. Boxed to keep records without a TTL small.
     pub expiry: Option<Box<Expiry>>,
 }
 
-/// The values of a key that no write has replaced: one, or several that did not know of each other, in an order that is
-/// equal on every node.
+/// The current values of a key: one value, or concurrent siblings in the same order on every node.
 pub type Values = Several<Bytes>;
 
 impl Content {
-    /// Bytes of value; a tombstone has none.
+    /// Returns the length of the value in bytes, or 0 for a tombstone.
     pub fn len(&self) -> usize {
         match self {
             Self::Value(value) => value.len(),
             Self::Tombstone => 0,
         }
     }
-    /// Whether it carries no bytes.
+    /// Returns whether this is an empty value or a tombstone.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -82,7 +80,7 @@ impl core::fmt::Debug for Stamped {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut told = f.debug_struct("Stamped");
         told.field("version", &self.version).field("content", &self.content);
-        // Mostly nothing was ever said of that.
+        // Most records never have an expiry.
         if let Some(expiry) = &self.expiry {
             told.field("expiry", expiry);
         }
@@ -91,22 +89,22 @@ impl core::fmt::Debug for Stamped {
 }
 
 impl Record {
-    /// One write under its version.
+    /// Creates a record of a single write, without an expiry.
     pub const fn stamped(version: Version, content: Content) -> Self {
         Self::Stamped(Stamped { version, content, expiry: None })
     }
 
-    /// The same, whose value ends; or it was said that it does not after all.
+    /// Returns this record with its expiry replaced. Has no effect on a `siblings` record.
     #[must_use]
     pub fn ending(self, expiry: Option<Expiry>) -> Self {
         match self {
             Self::Stamped(stamped) => Self::Stamped(Stamped { expiry: expiry.map(Box::new), ..stamped }),
-            // Each of their values has an end of its own.
+            // Each sibling has its own expiry.
             Self::Siblings(_) => self,
         }
     }
 
-    /// What it has seen.
+    /// Returns the summary of the writes this record has seen.
     pub fn summary(&self) -> Summary {
         match self {
             Self::Stamped(Stamped { version, expiry, .. }) => Summary::ending(*version, expiry.as_deref()),
@@ -114,25 +112,26 @@ impl Record {
         }
     }
 
-    /// Everything that `self` and `other` have seen, in one record.
+    /// Merges two records into one that has seen the writes of both.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         match (self, other) {
             (Self::Stamped(held), Self::Stamped(came)) => {
                 let order = (came.version, &came.expiry).cmp(&(held.version, &held.expiry));
-                // Where one of two has lost its value already, it has ended: nothing that has ended comes back.
+                // At equal version and expiry, a tombstone means that the value expired. It must not be resurrected.
                 let has_ended = order.is_eq() && came.content == Content::Tombstone;
                 Self::Stamped(if order.is_gt() || has_ended { came } else { held })
             }
             (Self::Siblings(held), Self::Siblings(came)) => (*held).join(*came).into(),
-            // A key has one mode for ever, and homes take no record of another: no peer of ours makes these meet.
+            // A key never changes its mode, and replicas reject records of another mode, so a correct peer cannot cause
+            // this.
             (siblings @ Self::Siblings(_), Self::Stamped(_)) | (Self::Stamped(_), siblings @ Self::Siblings(_)) => {
                 siblings
             }
         }
     }
 
-    /// What a home keeps when it holds `held`, or nothing, and learns of `came`.
+    /// Merges `incoming` into the `stored` record, if there is one.
     #[must_use]
     pub fn joined(held: Option<Self>, came: Self) -> Self {
         match held {
@@ -141,7 +140,8 @@ impl Record {
         }
     }
 
-    /// The values that stand at that time, the newest first; none where the key was deleted, or all have ended.
+    /// Returns the values that are live at time `at`, newest first. Returns `None` if the key is deleted or all values
+    /// have expired.
     pub fn values(&self, at: Hlc) -> Option<Values> {
         let stands = |ends: Option<Hlc>| ends.is_none_or(|ends| ends > at);
         match self {
@@ -157,8 +157,8 @@ impl Record {
         }
     }
 
-    /// What somebody has seen who was shown the newest value that stands at that time, and none of the others; absent where there are
-    /// no others.
+    /// Returns the causal context for a client that is shown only the newest value live at `at`. Returns `None` unless
+    /// the record has multiple siblings.
     pub fn seen_with_newest(&self, at: Hlc) -> Option<Summary> {
         match self {
             Self::Siblings(siblings) if siblings.values().len() > 1 => Some(siblings.seen_with_newest(at)),
@@ -166,7 +166,7 @@ impl Record {
         }
     }
 
-    /// When the newest of the values ends that stand at that time, if it does.
+    /// Returns the expiry time of the newest value that is live at `at`, if it has one.
     pub fn newest_ends(&self, at: Hlc) -> Option<Hlc> {
         let stands = |ends: &Option<Hlc>| ends.is_none_or(|ends| ends > at);
         match self {
@@ -175,7 +175,7 @@ impl Record {
         }
     }
 
-    /// When the first of its values ends that does.
+    /// Returns the earliest expiry time of any value.
     pub fn ends(&self) -> Option<Hlc> {
         match self {
             Self::Siblings(siblings) => siblings.ends(),
@@ -184,7 +184,7 @@ impl Record {
         }
     }
 
-    /// The same without the values that have ended by then. It has seen as much as before.
+    /// Removes the values that have expired by time `by`. The summary is unchanged.
     #[must_use]
     pub fn without_ended(self, by: Hlc) -> Self {
         match self {
@@ -198,7 +198,7 @@ impl Record {
         }
     }
 
-    /// Whether no value stands: the key was deleted.
+    /// Returns whether the record has no value, which means that the key is deleted.
     pub fn is_deleted(&self) -> bool {
         match self {
             Self::Stamped(Stamped { content, .. }) => *content == Content::Tombstone,
@@ -206,7 +206,7 @@ impl Record {
         }
     }
 
-    /// Bytes of its values.
+    /// Returns the total size of the values in bytes.
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Stamped(Stamped { content, .. }) => content.len(),
@@ -215,20 +215,24 @@ impl Record {
     }
 }
 
-/// The first byte of a record on disk says what follows.
+/// Tag values for the first byte of an encoded record.
 const DELETED: u8 = 1;
 const VALUE: u8 = 2;
 const SIBLINGS: u8 = 3;
 const ENDING: u8 = 4;
 const SIBLINGS_ENDING: u8 = 5;
-/// That byte and a version.
+/// Size of the tag and the version.
 const STAMPED_HEAD_BYTES: usize = 1 + VERSION_BYTES;
 
-/// A record as bytes, for log and tree alike: 1 a deletion or 2 a value, then its version (hlc `u64`, node `u32`,
-/// incarnation and sequence `u64`, little-endian), then the value up to the end; or 3 and siblings as they write themselves; or
-/// 4 and an expiry before any of the first two; or 5 and siblings of which some end.
+/// The encoding of a record, shared by the log and the tree. The first byte is a tag:
+///
+/// - 1 (tombstone) or 2 (value): the version (HLC `u64`, node `u32`, incarnation `u64` and sequence `u64`,
+///   little-endian), then the value up to the end.
+/// - 3: encoded siblings.
+/// - 4: an expiry, followed by a record with tag 1 or 2.
+/// - 5: encoded siblings, at least one of which has an expiry.
 impl Record {
-    /// How long its bytes are.
+    /// Returns the encoded size in bytes.
     pub fn encoded_bytes(&self) -> usize {
         match self {
             Self::Stamped(Stamped { content, expiry, .. }) => {
@@ -238,8 +242,8 @@ impl Record {
         }
     }
 
-    /// Appends its bytes without the value that ends them, and returns that: a log shares it with the message that
-    /// brought it. Siblings have no such value.
+    /// Appends the encoding except for the trailing value, and returns that value so that the log can share its buffer
+    /// with the incoming message. Tombstones and siblings have no trailing value.
     pub fn put_head(&self, out: &mut BytesMut) -> Option<&Bytes> {
         let Stamped { version, content, expiry } = match self {
             Self::Stamped(stamped) => stamped,
@@ -261,7 +265,7 @@ impl Record {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the record.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.encoded_bytes());
         if let Some(value) = self.put_head(&mut out) {
@@ -270,8 +274,8 @@ impl Record {
         out.freeze()
     }
 
-    /// The record of these bytes, its values slices of them. `None` for bytes that no record has: they come from a disk,
-    /// which may return anything.
+    /// Decodes a record whose values are slices of `bytes`. Returns `None` for malformed input, since a disk may return
+    /// anything.
     pub fn decode(mut bytes: Bytes) -> Option<Self> {
         let mut kind = bytes.try_get_u8().ok()?;
         if let SIBLINGS | SIBLINGS_ENDING = kind {
@@ -291,8 +295,8 @@ impl Record {
         Some(Self::stamped(version, content).ending(expiry))
     }
 
-    /// The same with values of its own, where they are shorter than `below` and slices of a larger buffer: what is kept
-    /// for long must not keep whole read buffers alive.
+    /// Copies values shorter than `below` bytes into their own buffers, so that a long-lived record does not keep a
+    /// whole read buffer alive.
     #[must_use]
     pub fn detached(self, below: usize) -> Self {
         match self {
@@ -301,7 +305,7 @@ impl Record {
                 Self::Stamped(Stamped { version, content, expiry })
             }
             Self::Stamped(stamped) => Self::Stamped(stamped),
-            // Several values in one buffer: none may keep the others alive.
+            // Siblings share one buffer, so always copy them: one value must not keep the others alive.
             Self::Siblings(siblings) => siblings.detached().into(),
         }
     }
@@ -319,7 +323,7 @@ mod tests {
         (0u64..4, 0u32..3, 0u64..3, expiry, any::<bool>()).prop_map(|(ticks, node, sequence, expiry, has_ended)| {
             let actor = Actor { node: NodeId(node), incarnation: Incarnation(1) };
             let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), dot: Dot { actor, sequence } };
-            // One version names one write: the content follows from the version.
+            // A version identifies one write, so derive the content from the version.
             let content = if sequence == 0 {
                 Content::Tombstone
             } else {
@@ -374,8 +378,8 @@ mod tests {
             bytes[at] = byte;
             Record::decode(bytes.into())
         };
-        assert_eq!(changed(0, DELETED), None, "a deletion has no value");
-        assert_eq!(changed(0, 4), None, "of another kind");
-        assert_eq!(changed(8, 0xff), None, "no stamp of ours");
+        assert_eq!(changed(0, DELETED), None, "a tombstone has no value");
+        assert_eq!(changed(0, 4), None, "wrong tag");
+        assert_eq!(changed(8, 0xff), None, "timestamp out of range");
     }
 }

@@ -1,16 +1,18 @@
-//! What a home keeps of a key whose writers need not know of each other.
+//! Siblings: concurrent values of a key, tracked with dotted version vectors.
 //!
-//! A notice board. Whoever has read it and pins up a new notice takes down those that he read; whoever has not pins his
-//! beside them. So a key may have several values, and none goes before somebody who has seen it writes again.
+//! A write supersedes the values in its causal context and is stored next to all others. A key may therefore have
+//! multiple values, and a value is replaced only by a write whose client has seen it.
 //!
-//! A record is the values that nobody has replaced and the events that were ever seen ([`EventSet`]). A value that one
-//! record has and another has not was replaced there if its event is among those seen, and is new otherwise: so deletions
-//! leave nothing behind but their event, and joins may come in any order, any number of times.
+//! A record consists of the values not yet superseded and the set of all events ever seen ([`EventSet`]). If one record
+//! has a value that another lacks, the value was superseded if the other record has seen its event, and is new
+//! otherwise. A deletion thus leaves nothing but its event, and records can be joined in any order and any number of
+//! times.
 //!
-//! A put becomes an event at one home alone, which *mints* it in one step of its storage: [`Siblings::mint`].
+//! Exactly one replica assigns a put its dot, in a single storage step: see [`Siblings::mint`].
 //!
-//! Source: Preguica, Baquero, Almeida, Fonte, Goncalves, *Dotted Version Vectors: Logical Clocks for Optimistic
-//! Replication* (2010), section 5; and riak_kv#679, #1046 and #1188 for what goes wrong when two homes mint one put.
+//! See Preguica, Baquero, Almeida, Fonte and Goncalves, *Dotted Version Vectors: Logical Clocks for Optimistic
+//! Replication* (2010), section 5. riak_kv#679, #1046 and #1188 show what goes wrong when two replicas assign a dot to
+//! the same put.
 
 use super::events::EventSet;
 use super::{Actor, Content, Dot, Hlc, Summary, Version};
@@ -19,31 +21,32 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// What a value takes beside its own bytes, roughly.
+/// Approximate overhead per value, in bytes.
 const VALUE_HEAD_BYTES: usize = 64;
 
-/// Beyond so many runs of events, and one for each value that a key may have, nobody adds to them by what he says that he has
-/// seen. Contexts of ours never come near it; made-up ones could swell a record until no frame holds what it has seen.
+/// A client's context may not grow a record beyond this many runs of events, plus one per allowed sibling. Genuine
+/// contexts stay far below this. Forged ones could grow a record until its summary no longer fits in a frame.
 const RUNS_MAX: usize = 256;
 
-/// See the module's page.
+/// The record of a key in a `siblings` keyspace. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Siblings {
-    /// The highest version that was ever seen: it orders nothing, but a write that replaces what it has seen is above it.
+    /// The highest version ever seen. It does not resolve conflicts, but a write that supersedes this record gets a
+    /// higher version.
     newest: Version,
-    /// In order of their versions, the highest last.
+    /// Sorted by version, highest last.
     values: Vec<Sibling>,
     seen: EventSet,
 }
 
-/// One value of several, and the write that it came with.
+/// One of a key's concurrent values.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sibling {
-    /// Names the write.
+    /// The version of the write that created it.
     pub version: Version,
-    /// What it wrote.
+    /// The written value.
     pub value: Bytes,
-    /// When it ends, if it does. That never changes: who says so anew writes the value anew.
+    /// The expiry time, if any. It never changes: setting a new TTL writes the value again.
     pub ends: Option<Hlc>,
 }
 
@@ -53,43 +56,46 @@ impl core::fmt::Debug for Sibling {
     }
 }
 
-/// A put that a home is to mint.
+/// A put that a replica is to record as a new event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
-    /// Names it; of this home's own numbers, and later than those of any put that it minted before.
+    /// The put's version. Its dot belongs to this replica and is later than that of any put it has recorded before.
     pub version: Version,
-    /// What is written.
+    /// The content to write.
     pub content: Content,
-    /// When that ends, if it does.
+    /// The expiry time, if any.
     pub ends: Option<Hlc>,
-    /// What its writer had seen.
+    /// The client's causal context.
     pub seen: Summary,
-    /// A key that keeps so many values beside it takes no other until somebody has merged them.
+    /// The sibling limit. The put is rejected if this many other values would remain, until a client merges them.
     pub values_max: u16,
-    /// Nor does one whose values come to more bytes with it; a value alone is always taken.
+    /// The size limit. The put is rejected if the values would total more bytes than this. A sole value is always
+    /// accepted.
     pub bytes_max: u32,
-    /// Whoever mints it stands in for the homes of the key, and does not keep what it has minted before: its record says
-    /// nothing of its earlier events.
+    /// Whether a fallback replica assigns the dot. A fallback does not keep its earlier writes, so its record does not
+    /// cover its earlier events.
     pub is_alone: bool,
 }
 
-/// What became of a put at the home that was to mint it.
+/// The result of recording a put on the replica that assigns its dot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Minted {
-    /// What the home held before.
+    /// The summary of the replica's previous record.
     pub old: Summary,
-    /// What the home holds now.
+    /// The replica's new record.
     pub record: Siblings,
-    /// What the writer has seen now: its own write, and all but the values that stand beside it. Absent where the key had too
-    /// many values already, and nothing was changed.
+    /// The client's new causal context: its own write and everything else except the remaining siblings. `None` if the
+    /// put exceeded a limit and nothing was changed.
     pub seen: Option<Summary>,
 }
 
 impl Siblings {
-    /// Makes a put an event of the key. Only the home that its dot names may do that, once, and to nobody's copy but its
-    /// own: all events of its actor before this one are seen there. `None` where later ones are, too: then the home has
-    /// given out its numbers again, as one does that was put back to an earlier day, and whoever heard of the first write
-    /// under this number would take the new one for that.
+    /// Records a put as a new event of the key.
+    ///
+    /// Only the replica named in the dot may call this, once, and only on its own record, which has seen all earlier
+    /// events of that actor. Returns `None` if the record has already seen this or a later event of the actor. The
+    /// replica is then reusing sequence numbers, for example after a restore from an old backup, and other nodes would
+    /// mistake the new write for the original one.
     pub fn mint(held: Option<Self>, put: &Put) -> Option<Minted> {
         let Put { version, ref content, ends, ref seen, values_max, bytes_max, is_alone } = *put;
         let mut record =
@@ -100,7 +106,7 @@ impl Siblings {
             return None;
         }
         let mut context = seen.events().cloned().unwrap_or_default();
-        // Whoever says that he has seen what does not exist yet would have it taken for seen when it does.
+        // Ignore future events claimed by the context. Otherwise they would count as seen once they happen.
         context.forget_from(dot);
         let kept = |value: &&Sibling| !context.has(value.version.dot);
         let size = |bytes: usize| bytes + VALUE_HEAD_BYTES;
@@ -126,11 +132,15 @@ impl Siblings {
         Some(Minted { old, record, seen: Some(seen) })
     }
 
-    /// What the writer of a put has seen once it is here: all but what still stands beside it. What others have replaced he
-    /// need not have read: nobody loses it by him, since the writes that replaced it are on as many homes as his own before he
-    /// hears of this. Were it left out, two who write in turns without reading would have to pass on every write of theirs by
-    /// itself. Nor may he be told of his write alone: a home that has not heard of it would say that it had seen it, and keep
-    /// for ever what it had replaced.
+    /// Returns the causal context for the client that wrote `writer`: every event seen here except the remaining
+    /// siblings.
+    ///
+    /// The context includes superseded events that the client never read. This is safe, because the writes that
+    /// superseded them are on as many replicas as the client's own write before it gets its reply. Without them, the
+    /// contexts of two clients that alternate writes without reading would list every write separately.
+    ///
+    /// Returning only the client's own write would be wrong. A replica that missed that write would later mark it as
+    /// seen, and keep the values it superseded forever.
     pub fn seen_by(&self, writer: Version, before: &Summary) -> Summary {
         let beside = self.values.iter().map(|value| value.version.dot).filter(|&other| other != writer.dot);
         Summary::of_events(writer.max(before.newest()), self.seen.without(beside))
@@ -143,7 +153,7 @@ impl Siblings {
         Summary::of_events(self.newest, self.seen.without(others))
     }
 
-    /// Everything that either has seen.
+    /// Merges two records into one that has seen the events of both.
     pub(super) fn join(self, other: Self) -> Self {
         let Self { newest, values: ours, mut seen } = self;
         let is_ours = |value: &Sibling| ours.iter().any(|our| our.version == value.version);
@@ -158,28 +168,29 @@ impl Siblings {
         Self { newest: newest.max(other.newest), values, seen }
     }
 
-    /// The values that nobody has replaced, the highest version last.
+    /// Returns the values that have not been superseded, highest version last.
     pub fn values(&self) -> &[Sibling] {
         &self.values
     }
 
-    /// What it has seen.
+    /// Returns the summary of the events this record has seen.
     pub fn summary(&self) -> Summary {
         Summary::of_events(self.newest, self.seen.clone())
     }
 
-    /// See [`super::Record::without_ended`]. What is gone here and stands elsewhere is taken for replaced, which it may be.
+    /// Removes the values that have expired by time `by`. A replica that still has such a value treats it as superseded
+    /// when it merges this record, which is harmless.
     pub(super) fn without_ended(mut self, by: Hlc) -> Self {
         self.values.retain(|value| value.ends.is_none_or(|ends| ends > by));
         self
     }
 
-    /// When the first of its values ends that does.
+    /// Returns the earliest expiry time of any value.
     pub fn ends(&self) -> Option<Hlc> {
         self.values.iter().filter_map(|value| value.ends).min()
     }
 
-    /// Whether any of its values ends.
+    /// Returns whether any value has an expiry.
     pub(super) fn some_end(&self) -> bool {
         self.values.iter().any(|value| value.ends.is_some())
     }
@@ -193,12 +204,13 @@ impl Siblings {
         VERSION_BYTES + self.seen.encoded_bytes() + 2 + self.values.len() * each + self.value_bytes()
     }
 
-    /// Newest version, events seen, how many values `u16`; then each value: version, where some of them end when this one
-    /// does (`u64`, 0 for never), length `u32`, bytes.
+    /// Appends the encoding: the newest version, the events seen and the number of values as `u16`. Each value follows
+    /// as its version, its expiry time (`u64`, 0 for never; only if any value has one), its length as `u32` and its
+    /// bytes.
     pub(super) fn put(&self, out: &mut BytesMut) {
         put_version(out, self.newest);
         self.seen.put(out);
-        out.put_u16_le(u16::try_from(self.values.len()).expect("homes mint no more than a few dozen each"));
+        out.put_u16_le(u16::try_from(self.values.len()).expect("each replica creates at most a few dozen siblings"));
         let some_end = self.some_end();
         for Sibling { version, value, ends } in &self.values {
             put_version(out, *version);
@@ -210,7 +222,8 @@ impl Siblings {
         }
     }
 
-    /// What [`Self::put`] wrote, of which some end or none; values are slices of it. `None` for other bytes.
+    /// Decodes the output of [`Self::put`], with expiry times if `has_expiry` is set. Values are slices of `bytes`.
+    /// Returns `None` for malformed input.
     pub(super) fn take(mut bytes: Bytes, some_end: bool) -> Option<Self> {
         let newest = take_version(&mut bytes)?;
         let seen = EventSet::take(&mut bytes)?;
@@ -230,7 +243,7 @@ impl Siblings {
         (bytes.is_empty() && in_order && are_seen && record.some_end() == some_end).then_some(record)
     }
 
-    /// The same with values that stand alone.
+    /// Copies each value into its own buffer.
     pub(super) fn detached(mut self) -> Self {
         self.values.iter_mut().for_each(|one| one.value = Bytes::copy_from_slice(&one.value));
         self
@@ -244,7 +257,7 @@ fn value_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<Si
     }
 }
 
-/// A version as bytes: hlc `u64`, node `u32`, incarnation and sequence `u64`, little-endian.
+/// Encoded size of a version: HLC `u64`, node `u32`, incarnation `u64` and sequence `u64`, all little-endian.
 pub(super) const VERSION_BYTES: usize = 28;
 
 pub(super) fn put_version(out: &mut impl BufMut, version: Version) {

@@ -1,27 +1,29 @@
-//! Siblings against causal histories: sets of events, closed by hand, without any of the short forms.
+//! Model-based tests that compare sibling records with explicit causal histories: transitively closed sets of events,
+//! without compression.
 
 use super::*;
 use crate::types::version::{CausalContext, NotAContext, Record};
 use alloc::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
-/// A home, a client, or a message: what it has truly seen.
+/// The exact set of events that a replica, client or message has seen.
 type History = BTreeSet<Version>;
 
 const HOMES: usize = 3;
 const VALUES_MAX: u16 = 64;
 const BYTES_MAX: u32 = 2 << 20;
 
-/// One step of a run over a key with three homes. Clients are two; each remembers what it last read or wrote.
+/// One step of a run on a key with three replicas and two clients. Each client remembers the context of its last read
+/// or write.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// A client reads one home, or two.
+    /// A client reads from one or two replicas.
     Read { client: usize, home: usize, other: usize },
-    /// A client writes through a home: knowing what it has seen, or nothing; a value, or a deletion.
+    /// A client writes a value or a tombstone through a replica, with or without its context.
     Write { client: usize, home: usize, knows: bool, deletes: bool },
-    /// A home sends its record, as it is or as it was at some time, to another.
+    /// A replica sends its current record, or an older one, to another replica.
     Send { from: usize, to: usize, age: usize },
-    /// Another key of a home is written.
+    /// A replica coordinates a write of another key.
     Elsewhere { home: usize },
 }
 
@@ -36,17 +38,17 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// The run twice: with records, and with the whole history of everybody.
+/// The same run tracked twice: with records, and with full causal histories.
 #[derive(Default)]
 struct World {
     clock: u64,
     sequences: [u64; HOMES],
     records: [Option<Siblings>; HOMES],
     histories: [History; HOMES],
-    /// What each home held after each change, with its history then.
+    /// Each replica's record and history after every change.
     past: [Vec<(Siblings, History)>; HOMES],
     clients: [(Summary, History); 2],
-    /// What each write had seen, closed: its own event is not in it.
+    /// The transitive causal past of each write, excluding the write itself.
     before: BTreeMap<Version, History>,
     deletions: BTreeSet<Version>,
 }
@@ -56,7 +58,7 @@ impl World {
         Actor { node: NodeId(home as u32 + 1), incarnation: Incarnation(5) }
     }
 
-    /// Events of a history that no other event of it had seen, and that wrote something.
+    /// Returns the events of `history` that wrote a value and are not in the causal past of another of its events.
     fn stands(&self, history: &History) -> BTreeSet<Version> {
         let replaced = |version: &Version| history.iter().any(|other| self.before[other].contains(version));
         history.iter().filter(|version| !replaced(version) && !self.deletions.contains(version)).copied().collect()
@@ -83,18 +85,18 @@ impl World {
                 let ends = self.clock.is_multiple_of(3).then(|| Hlc::from_ticks(1_000 + self.clock).unwrap());
                 let put = Put { ends, ..a_put(version, content, seen) };
                 let Minted { record, seen, .. } =
-                    Siblings::mint(self.records[home].take(), &put).expect("numbers rise");
+                    Siblings::mint(self.records[home].take(), &put).expect("sequence numbers increase");
                 self.before.insert(version, history.clone());
                 if deletes {
                     self.deletions.insert(version);
                 }
                 history.insert(version);
                 self.histories[home].extend(&history);
-                // It replaces nothing by what others have replaced: that counts as seen.
+                // Events that other writes have superseded count as seen by this client too.
                 let beside = self.stands(&self.histories[home]);
                 let known = |other: &Version| *other == version || !beside.contains(other);
                 let history = self.histories[home].iter().copied().filter(known).collect();
-                self.clients[client] = (seen.expect("a few values fit"), history);
+                self.clients[client] = (seen.expect("the put is within the sibling limit"), history);
                 self.keep(home, record);
             }
             Event::Send { from, to, age } => {
@@ -120,7 +122,7 @@ impl World {
         for (record, history) in self.records.iter().zip(&self.histories) {
             let Some(record) = record else { continue };
             let held: BTreeSet<Version> = record.values.iter().map(|value| value.version).collect();
-            assert_eq!(held, self.stands(history), "the values are those that nobody who knew them replaced");
+            assert_eq!(held, self.stands(history), "the record holds exactly the values not superseded in its history");
             for version in self.before.keys() {
                 assert_eq!(record.seen.has(version.dot), history.contains(version), "{version}");
             }
@@ -130,7 +132,7 @@ impl World {
         for (seen, history) in &self.clients {
             for version in self.before.keys() {
                 let has = seen.events().is_some_and(|events| events.has(version.dot));
-                assert_eq!(has, history.contains(version), "a client has seen {version}");
+                assert_eq!(has, history.contains(version), "client context and history disagree on {version}");
             }
         }
     }
@@ -144,7 +146,7 @@ proptest! {
             world.step(event);
             world.check();
         }
-        // Joins in any order, with old copies among them, come to one record.
+        // Joining in any order, including stale copies, converges to the same record.
         let all: Vec<Siblings> = world.past.iter().flatten().map(|(record, _)| record.clone()).collect();
         let forward = all.iter().cloned().reduce(Siblings::join);
         let backward = all.iter().rev().cloned().reduce(Siblings::join);
@@ -165,7 +167,7 @@ fn put(home: u32, ticks: u64, held: Option<Siblings>, bytes: usize, seen: &Summa
     let dot = Dot { actor: World::actor(home as usize), sequence: ticks };
     let version = Version { hlc: Hlc::from_ticks(ticks).unwrap(), dot };
     let content = Content::Value(alloc::vec![7; bytes].into());
-    Siblings::mint(held, &a_put(version, content, seen.clone())).expect("numbers rise")
+    Siblings::mint(held, &a_put(version, content, seen.clone())).expect("sequence numbers increase")
 }
 
 fn a_put(version: Version, content: Content, seen: Summary) -> Put {
@@ -181,18 +183,19 @@ fn a_key_takes_no_more_values_than_somebody_can_merge() {
             ticks += 1;
             let Minted { record, seen, .. } = put(0, ticks, held.clone(), bytes, &Summary::ABSENT);
             if seen.is_none() {
-                assert_eq!(Some(&record), held.as_ref(), "nothing was changed");
+                assert_eq!(Some(&record), held.as_ref(), "a rejected put changes nothing");
                 break;
             }
             held = Some(record);
         }
-        let full = held.expect("one fits");
+        let full = held.expect("the first value is always accepted");
         assert_eq!(full.values.len(), most, "{bytes} bytes each");
         let merged = put(0, ticks + 1, Some(full.clone()), bytes, &full.summary());
         assert_eq!(merged.record.values.len(), 1);
         let (version, content) = (merged.record.newest, Content::Tombstone);
-        let deleted = Siblings::mint(Some(full), &a_put(version, content, Summary::ABSENT)).expect("numbers rise");
-        assert!(deleted.seen.is_some(), "what takes no room is always taken");
+        let deleted =
+            Siblings::mint(Some(full), &a_put(version, content, Summary::ABSENT)).expect("sequence numbers increase");
+        assert!(deleted.seen.is_some(), "a deletion is always accepted");
     }
 }
 
@@ -201,7 +204,7 @@ fn nobody_has_seen_what_does_not_exist_yet() {
     let forged = put(0, 900, None, 1, &Summary::ABSENT).record.summary();
     let Minted { record, .. } = put(0, 5, None, 1, &forged);
     let Minted { record, .. } = put(0, 6, Some(record), 1, &Summary::ABSENT);
-    assert_eq!(record.values.len(), 2, "the forged context has not erased the second before it came");
+    assert_eq!(record.values.len(), 2, "a forged context must not supersede a future write");
 }
 
 #[test]
@@ -212,7 +215,7 @@ fn a_made_up_context_swells_no_record() {
             all.join(&one);
             all
         });
-        Summary::of_events(Version::ABSENT, events.expect("there are some"))
+        Summary::of_events(Version::ABSENT, events.expect("the event list is not empty"))
     };
     let held = put(0, 1, None, 1, &Summary::ABSENT).record;
     assert!(put(0, 2, Some(held.clone()), 1, &every_other(1, 1_000)).seen.is_none());
@@ -222,7 +225,10 @@ fn a_made_up_context_swells_no_record() {
     }
     assert!(held.seen.runs() <= RUNS_MAX + usize::from(VALUES_MAX) + 1, "{} runs", held.seen.runs());
     let merged = put(0, 20, Some(held.clone()), 1, &held.summary());
-    assert!(merged.seen.is_some() && merged.record.values.len() == 1, "who has read it writes on");
+    assert!(
+        merged.seen.is_some() && merged.record.values.len() == 1,
+        "a client with a genuine context can still write"
+    );
     let context = CausalContext::of(every_other(1, 2_000));
     assert_eq!(CausalContext::from_bytes(&context.to_bytes()), Err(NotAContext));
 }
@@ -245,5 +251,5 @@ fn bytes_that_no_record_has_are_refused() {
     for length in 0..bytes.len() {
         assert_eq!(Record::decode(bytes.slice(..length)), None, "{length} bytes");
     }
-    assert_eq!(Record::decode([&bytes[..], &[0]].concat().into()), None, "one more");
+    assert_eq!(Record::decode([&bytes[..], &[0]].concat().into()), None, "trailing byte");
 }

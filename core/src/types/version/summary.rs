@@ -1,8 +1,8 @@
-//! What is known of a key, without the values: the question that protocols ask of one another.
+//! Summaries: the causal metadata of a record without its values, as exchanged by the protocols.
 //!
-//! A library card instead of the books. Two records of a key are never compared by "greater": each is asked whether it
-//! *covers* what the other says, and both may say no. Where one write replaces all before it, a summary is that write's
-//! version and of two one always covers the other. In a `siblings` keyspace it is the set of events that were seen.
+//! Summaries are partially ordered. One *covers* another if it has seen everything the other has, and it is possible
+//! that neither covers the other. Where each write supersedes all earlier ones, a summary is the newest write's version
+//! and the order is total. In a `siblings` keyspace, a summary is the set of events seen.
 
 use super::events::EventSet;
 use super::siblings::{VERSION_BYTES, put_version, take_version};
@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What a record has seen of its key.
+/// The writes of a key that a record has seen.
 ///
 /// ```
 /// use quorate_core::version::{Summary, Version};
@@ -27,34 +27,34 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     newest: Version,
-    /// Boxed, so that it costs those nothing that need none.
+    /// Boxed to keep the common, version-only summary small.
     more: Option<Box<More>>,
 }
 
-/// What a version alone does not say.
+/// The part of a summary beyond its newest version.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum More {
-    /// Where writes do not replace what they have not seen: all that were seen.
+    /// All events seen. Used in `siblings` keyspaces, where a write supersedes only its context.
     Events(EventSet),
-    /// When the value of the newest write ends. Never empty: who has heard of it has seen more than who has not.
+    /// The expiry of the newest write. A summary with an expiry is newer than one of the same version without.
     Expiry(Expiry),
 }
 
 impl Summary {
-    /// Of a key that was never written.
+    /// The summary of a key that was never written.
     pub const ABSENT: Self = Self::of(Version::ABSENT);
 
-    /// Of one write and all that it buried.
+    /// Returns the summary of a write that supersedes all lower versions.
     pub const fn of(newest: Version) -> Self {
         Self { newest, more: None }
     }
 
-    /// The same, and when its value ends.
+    /// Like [`Self::of`], with the write's expiry.
     pub(super) fn ending(newest: Version, expiry: Option<&Expiry>) -> Self {
         Self { newest, more: expiry.map(|expiry| Box::new(More::Expiry(*expiry))) }
     }
 
-    /// Of one write that buries nothing by itself: what is known of a write to a `siblings` keyspace.
+    /// Returns the summary of a single event that supersedes nothing, as for a write to a `siblings` keyspace.
     pub fn of_event(version: Version) -> Self {
         Self::of_events(version, EventSet::one(version.dot))
     }
@@ -71,7 +71,7 @@ impl Summary {
         }
     }
 
-    /// When the value of the newest write ends, where that was ever said.
+    /// Returns the expiry of the newest write, if one was ever set.
     pub fn expiry(&self) -> Option<&Expiry> {
         match self.more.as_deref() {
             Some(More::Expiry(expiry)) => Some(expiry),
@@ -79,12 +79,12 @@ impl Summary {
         }
     }
 
-    /// Whether this is [`Self::ABSENT`].
+    /// Returns whether this is [`Self::ABSENT`].
     pub fn is_absent(&self) -> bool {
         self.newest.is_absent()
     }
 
-    /// Whether everything that `other` has seen has been seen here too.
+    /// Returns whether this summary has seen everything that `other` has.
     pub fn covers(&self, other: &Self) -> bool {
         match (self.events(), other.events()) {
             (None, None) => (self.newest, self.expiry()) >= (other.newest, other.expiry()),
@@ -94,7 +94,7 @@ impl Summary {
         }
     }
 
-    /// Takes in what `other` has seen.
+    /// Merges `other` into this summary.
     pub fn join(&mut self, other: &Self) {
         if let (Some(More::Events(ours)), Some(More::Events(theirs))) =
             (self.more.as_deref_mut(), other.more.as_deref())
@@ -106,12 +106,12 @@ impl Summary {
         self.newest = self.newest.max(other.newest);
     }
 
-    /// The newest write among what was seen: whoever buries all of it chooses a version above.
+    /// Returns the highest version seen. A write that supersedes this summary must have a higher one.
     pub fn newest(&self) -> Version {
         self.newest
     }
 
-    /// A number that equal summaries share, and hardly any others.
+    /// Returns a seeded 64-bit hash. Equal summaries have equal hashes.
     pub(crate) fn hash(&self, seed: u64) -> u64 {
         let mut newest = [0; VERSION_BYTES];
         put_version(&mut &mut newest[..], self.newest);
@@ -122,8 +122,8 @@ impl Summary {
         }
     }
 
-    /// What it says beside [`Self::newest`], as bytes; mostly there is nothing. Events begin with how many runs they are, an
-    /// expiry with 0 in its place.
+    /// Encodes everything except [`Self::newest`]; usually the result is empty. An event set starts with its number of
+    /// runs, and an expiry has 0 in that position.
     pub(crate) fn more_to_bytes(&self) -> Bytes {
         let mut bytes = Vec::new();
         match self.more.as_deref() {
@@ -141,7 +141,8 @@ impl Summary {
         bytes.into()
     }
 
-    /// The summary of a newest version and of what [`Self::more_to_bytes`] made; `None` for other bytes.
+    /// Rebuilds a summary from its newest version and the output of [`Self::more_to_bytes`]. Returns `None` for
+    /// malformed input.
     pub(crate) fn from_parts(newest: Version, mut more: Bytes) -> Option<Self> {
         let summary = match more.first_chunk() {
             _ if more.is_empty() => Self::of(newest),
@@ -182,46 +183,48 @@ impl fmt::Display for Summary {
     }
 }
 
-/// What a client had seen of a key when it writes: handed out with answers, handed back with writes, opaque between.
+/// The writes of a key that a client has seen. Returned with replies, passed back with writes, and opaque to the
+/// client.
 ///
-/// What a write with a context covers, it buries; anything else it leaves standing.
+/// A write supersedes the values that its context covers and leaves all others in place.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CausalContext(Summary);
 
-/// The bytes are no context that this build hands out.
+/// The error returned when bytes are not a causal context that this build could have issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotAContext;
 
 impl fmt::Display for NotAContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a context that an answer carried")
+        f.write_str("invalid causal context; pass the context from an earlier reply unchanged")
     }
 }
 impl core::error::Error for NotAContext {}
 
-/// The first byte of a context says what follows: the version of one write, or that and the events seen.
+/// Tag values for the first byte of a context: a version alone, or a version and an event set.
 const ONE_WRITE: u8 = 1;
 const EVENTS: u8 = 2;
 
-/// A context names at most each value of a key by itself, of which there are 1,024: who brings more has made it up, and what he
-/// has seen must fit a frame.
+/// Maximum size of an encoded context, which must fit in a frame. A genuine context lists at most each of a key's 1,024
+/// values separately, so anything larger is forged.
 const CONTEXT_BYTES_MAX: usize = 48 << 10;
 
 impl CausalContext {
-    /// Of whoever has seen nothing.
+    /// The context of a client that has seen nothing.
     pub const EMPTY: Self = Self(Summary::ABSENT);
 
-    /// The context of whoever has seen what `summary` says.
+    /// Creates the context of a client that has seen `summary`.
     pub const fn of(summary: Summary) -> Self {
         Self(summary)
     }
 
-    /// What it covers: for whoever carries out the write that it came with, and for those who judge it.
+    /// Returns the writes this context covers. Used to execute the write it accompanies, and by the checkers.
     pub fn summary(&self) -> &Summary {
         &self.0
     }
 
-    /// What it says of a key whose versions come from there. One of another kind of key says nothing where homes mint.
+    /// Interprets the context for a key with the given versioning scheme. If replicas assign the dots, a context from
+    /// another kind of key covers nothing.
     pub(crate) fn seen_by(self, versions: Versions) -> Summary {
         match (versions, self.0.events()) {
             (Versions::Home, None) => Summary::ABSENT,
@@ -230,7 +233,7 @@ impl CausalContext {
         }
     }
 
-    /// As bytes, for a front door to hand out. When a value ends is nothing that a later write need know.
+    /// Encodes the context for a client endpoint. The expiry is omitted, because a later write does not need it.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(1 + VERSION_BYTES);
         let events = self.0.events();
@@ -242,10 +245,10 @@ impl CausalContext {
         bytes
     }
 
-    /// Takes back what [`Self::to_bytes`] made.
+    /// Decodes the output of [`Self::to_bytes`].
     ///
     /// # Errors
-    /// [`NotAContext`] for any other bytes.
+    /// Returns [`NotAContext`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotAContext> {
         Self::read(Bytes::copy_from_slice(bytes)).ok_or(NotAContext)
     }
@@ -281,9 +284,9 @@ mod tests {
                 for length in 0..bytes.len() {
                     assert_eq!(CausalContext::from_bytes(&bytes[..length]), Err(NotAContext), "{length} bytes");
                 }
-                assert_eq!(CausalContext::from_bytes(&[&bytes[..], &[0]].concat()), Err(NotAContext), "one more");
+                assert_eq!(CausalContext::from_bytes(&[&bytes[..], &[0]].concat()), Err(NotAContext), "trailing byte");
                 let other = [&[3 - bytes[0]], &bytes[1..]].concat();
-                assert_eq!(CausalContext::from_bytes(&other), Err(NotAContext), "another kind");
+                assert_eq!(CausalContext::from_bytes(&other), Err(NotAContext), "wrong tag");
             }
         }
     }

@@ -1,11 +1,12 @@
-//! Who may see more than health and metrics: whoever is on this machine, and whoever presents the admin token.
+//! Authorization for the admin paths other than health checks and metrics. A request must come from this machine or
+//! present the admin token.
 //!
-//! A tool says `Authorization: Bearer TOKEN`. A browser asks its user for a name and a password; the token is the
-//! password, and the name is nobody's matter.
+//! Tools send `Authorization: Bearer TOKEN`. Browsers use basic authentication, with the token as the password and any
+//! user name.
 //!
-//! A page of another site must not read from here through its visitor's browser. It cannot read what it has not been
-//! allowed to, unless its own name is made to lead to this machine; so whoever comes without the token must have asked for
-//! an address, or for `localhost`.
+//! The same-origin policy keeps other sites from reading these paths through a visitor's browser, unless the site's
+//! name is made to resolve to this machine (DNS rebinding). A request without the token must therefore have an IP
+//! address or `localhost` in its `Host` header.
 
 use super::connections::Caller;
 use crate::secret::Secret;
@@ -13,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
-/// Why a caller is not let in, and how it would be; nothing where it is.
+/// Returns `None` if the request is authorized. Otherwise returns an error response that explains how to get access.
 pub(super) fn refusal(token: Option<&Secret>, caller: Caller, headers: &HeaderMap) -> Option<Response> {
     let offered = offered(headers);
     if let (Some(token), Some(offered)) = (token, &offered)
@@ -26,28 +27,30 @@ pub(super) fn refusal(token: Option<&Secret>, caller: Caller, headers: &HeaderMa
         (true, _) if is_address(asked_for) => None,
         (_, Some(_)) => {
             let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate admin token\", charset=\"UTF-8\"")];
-            let words = if offered.is_some() { "this is not the admin token\n" } else { "the admin token is needed\n" };
+            let words = if offered.is_some() { "invalid admin token\n" } else { "admin token required\n" };
             Some((StatusCode::UNAUTHORIZED, challenge, words).into_response())
         }
         (true, None) => {
-            let words = "ask for an address of this machine, such as 127.0.0.1, or set auth.admin_token_file\n";
+            let words = "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set \
+                 auth.admin_token_file\n";
             Some((StatusCode::FORBIDDEN, words).into_response())
         }
         (false, None) => {
-            let words = "only this node's own machine may see this; for others set auth.admin_token_file\n";
+            let words = "this path is available only from the node's own machine; set auth.admin_token_file to allow remote \
+                 access\n";
             Some((StatusCode::FORBIDDEN, words).into_response())
         }
     }
 }
 
-/// Whether the caller asked for an address, with a port or without.
+/// Returns whether a `Host` header is an IP address or `localhost`, with or without a port.
 fn is_address(host: &str) -> bool {
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     let name = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
-/// The token that a request presents.
+/// Extracts the bearer token or basic authentication password from a request.
 pub(super) fn offered(headers: &HeaderMap) -> Option<Vec<u8>> {
     let (scheme, rest) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -84,7 +87,7 @@ mod tests {
     #[test]
     fn only_this_machine_and_the_token_open_the_gate() {
         let token = Secret::new("hunter2");
-        // `any:hunter2` and `any:hunter3`.
+        // Base64 for `any:hunter2` and `any:hunter3`.
         let (right, wrong) = ("Basic YW55Omh1bnRlcjI=", "Basic YW55Omh1bnRlcjM=");
         for (is_local, host, authorization, with_token, without) in [
             (true, "127.0.0.1:7401", None, 200, 200),

@@ -1,8 +1,8 @@
-//! Connections to the admin port: never more than so many at once, and whoever comes is served.
+//! Connection limit for the admin endpoint, enforced by evicting the oldest connection.
 //!
-//! Health checks must be answered whatever else holds connections open. So the newest connection is always accepted; when
-//! there are too many, the oldest is closed, whether its client never asked or never read. A scraper that meets this
-//! connects again.
+//! Health checks must be answered even if other clients hold connections open. A new connection is therefore always
+//! accepted. At the limit, the oldest one is closed, including one whose client never sent a request or never read the
+//! response. An evicted metrics scraper reconnects.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,13 +16,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-/// So many connections at once; each costs a file descriptor of the reserve and some 20 KiB.
+/// Maximum number of open connections. Each takes one of the reserved file descriptors and about 20 KiB.
 pub(super) const CONNECTIONS_MAX: usize = 32;
 
-/// See the module's page.
+/// A listener that keeps at most [`CONNECTIONS_MAX`] connections open.
 pub(super) struct BoundedListener {
     listener: TcpListener,
-    /// Those that are open, the oldest first. Whichever is dropped here is closed.
+    /// One sender per open connection, oldest first. Dropping a sender closes its connection.
     open: VecDeque<oneshot::Sender<()>>,
 }
 
@@ -32,10 +32,10 @@ impl BoundedListener {
     }
 }
 
-/// Who asks.
+/// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
-    /// From this machine; a proxy here counts as such, whomever it speaks for.
+    /// Whether the connection comes from this machine. A local proxy counts as local, whichever client it forwards for.
     pub(super) is_local: bool,
 }
 
@@ -67,10 +67,10 @@ impl Listener for BoundedListener {
     }
 }
 
-/// A connection that ends when its place is needed.
+/// A connection that the listener can evict.
 pub(super) struct Connection {
     stream: TcpStream,
-    /// Gone once it was heard.
+    /// Resolves when the connection is evicted. `None` afterwards.
     closed: Option<oneshot::Receiver<()>>,
 }
 

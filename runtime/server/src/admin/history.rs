@@ -1,11 +1,13 @@
-//! `/v1/events` and `/v1/epochs`: what has happened of late, the oldest first. Both begin anew with each start of the process.
+//! `/v1/events` and `/v1/epochs`: recent log lines and configuration changes, oldest first. Both are empty after a
+//! restart.
 
 use super::Status;
 use crate::observe::epoch_history::{EpochChange, Steps};
 use crate::observe::log_tail::{LogLine, log_tail};
 use serde_json::{Value, json};
 
-/// The lines of the log whose events begin with `of`, as `quorate cluster events` has those of all nodes.
+/// Returns the log lines whose event name starts with `prefix`, in the format that `quorate cluster events` uses for
+/// all nodes.
 pub(super) fn events(status: &Status, of: &str) -> Value {
     let cluster = status.cluster();
     let event = |line: &LogLine| {

@@ -1,19 +1,22 @@
-//! `/v1/kv/KEY`: one key over HTTP, for scripts and for whoever has no Redis client at hand.
+//! `/v1/kv/KEY`: HTTP access to single keys, for scripts and for users without a Redis client.
 //!
-//! | request | is answered with |
+//! | request | response |
 //! |---|---|
-//! | `GET` | 200 and the value; 404; 300 and all values as JSON, where several stand beside each other |
+//! | `GET` | 200 with the value; 404; or 300 with all values as JSON if the key has siblings |
 //! | `PUT` | 204 |
 //! | `DELETE` | 204 |
-//! | the same with `If-Match: "…"`, `If-Match: *` or `If-None-Match: *` | 204, or 412 and nothing was changed; keys of chains only |
+//! | a write with `If-Match: "…"`, `If-Match: *` or `If-None-Match: *` | 204, or 412 if nothing was changed; chain keyspaces only |
 //!
-//! `ETag` is the version of a value, as `Q.VERSION` has it. `X-Quorate-Context` says what its client has seen, and comes back with a write.
-//! `?level=` is the consistency level. `X-Quorate-Sloppy: hints=1` says that others stood in for so many homes: that answer is no quorum.
+//! `ETag` is the value's version, as returned by `Q.VERSION`. `X-Quorate-Context` is the causal context, which the
+//! client passes back with its next write. `?level=` sets the consistency level. `X-Quorate-Sloppy: hints=1` gives the
+//! number of fallback replicas that took part; such a response does not come from a strict quorum.
 //!
-//! What was refused, and so not done, is a 4xx, or 503 for what passes by itself. **504 means that nobody knows whether it was done.**
+//! A rejected request had no effect and returns 4xx, or 503 if the condition is transient. **504 means that the outcome
+//! is unknown.**
 //!
-//! A translator at the counter: each request is a command on a connection of its own within this process, so limits, levels, the
-//! password and the words of errors are those of the client port. Where there is a password for clients, `Authorization` brings it.
+//! Each request is translated into a RESP command and sent over its own in-process connection. Limits, consistency
+//! levels, the password and error messages are therefore the same as on the client port. If a client password is set,
+//! it is taken from the `Authorization` header.
 
 use super::connections::Caller;
 use super::{Status, auth, json};
@@ -29,21 +32,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// No request may ask for more time than this.
+/// Timeout for one command. It is longer than any timeout that a request may ask for.
 const PATIENCE: Duration = Duration::from_secs(65);
 const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
 const SLOPPY: HeaderName = HeaderName::from_static("x-quorate-sloppy");
 
-/// The way to the node's data.
+/// The admin endpoint's access to the node's keys.
 #[derive(Debug)]
 pub struct Data {
-    /// Takes one end of each connection.
+    /// Hands one end of each in-process connection to the node.
     pub door: UnboundedSender<UnixStream>,
-    /// Clients have to say one.
+    /// Whether clients must authenticate with a password.
     pub has_password: bool,
 }
 
-/// What has to be there, in the words of `Q.CAS`.
+/// The precondition of a write, as in `Q.CAS`.
 #[derive(Debug, PartialEq, Eq)]
 enum Condition<'h> {
     None,
@@ -61,10 +64,10 @@ pub(super) async fn serve(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let Some(data) = status.data.get() else { return later("this node does not serve yet\n") };
+    let Some(data) = status.data.get() else { return later("this node is not serving yet\n") };
     let password = if data.has_password { auth::offered(&headers) } else { None };
     if data.has_password && password.is_none() {
-        return challenge("the password of clients is needed\n");
+        return challenge("client password required\n");
     }
     if !data.has_password
         && let Some(refusal) = auth::refusal(status.token.as_ref(), caller, &headers)
@@ -76,20 +79,21 @@ pub(super) async fn serve(
         Err(words) => return (StatusCode::BAD_REQUEST, words).into_response(),
     };
     if let Some(unknown) = query.keys().find(|name| *name != "level") {
-        return (StatusCode::BAD_REQUEST, format!("there is no parameter '{unknown}', only level\n")).into_response();
+        return (StatusCode::BAD_REQUEST, format!("unknown parameter '{unknown}'; the only parameter is 'level'\n"))
+            .into_response();
     }
     let context = headers.get(CONTEXT).and_then(|value| value.to_str().ok());
     let level = query.get("level").map(String::as_str);
     let asked = Asked { key: key.as_bytes(), value: &body, level, context, ..Asked::default() };
     match answer(data, password.as_deref(), &method, condition, &asked).await {
         Ok(answered) => respond(&method, &headers, answered),
-        // What was sent may have been done.
-        Err(error) if method == Method::GET => later(format!("no answer came: {error}\n")),
-        Err(error) => unknown(&format!("no answer came: {error}")),
+        // A read is safe to retry. A write that was sent may have been applied.
+        Err(error) if method == Method::GET => later(format!("no response from the node: {error}\n")),
+        Err(error) => unknown(&format!("no response from the node: {error}")),
     }
 }
 
-/// Asks the node.
+/// Executes the request on the node over a new in-process connection.
 async fn answer(
     data: &Data,
     password: Option<&[u8]>,
@@ -118,9 +122,9 @@ async fn answer(
         }
         (true, Condition::Version(version)) => vec![b"DELEX", key, b"VERSION", version.as_bytes()],
         (true, Condition::Present) => vec![b"DELEX", key],
-        // Nothing is there, so nothing is to be deleted.
+        // A delete on the condition that the key is absent could never delete anything.
         (true, Condition::Absent) => {
-            return Ok(Answered::plain(Answer::Failed("ERR a DELETE takes If-Match".to_owned())));
+            return Ok(Answered::plain(Answer::Failed("ERR DELETE supports If-Match, not If-None-Match".to_owned())));
         }
         (false, Condition::Version(version)) => vec![b"Q.CAS", key, b"VERSION", version.as_bytes(), value],
         (false, Condition::Absent) => vec![b"SET", key, value, b"NX"],
@@ -129,21 +133,24 @@ async fn answer(
     Ok(Answered::of_attempt(connection.call(&words, PATIENCE).await?))
 }
 
-/// What the headers say has to be there for a write. A read has no condition here: [`respond`] tells whether its value is still known.
+/// Parses the precondition of a write from the headers. Reads have none here: [`respond`] handles their
+/// `If-None-Match`.
 fn condition(is_read: bool, headers: &HeaderMap) -> Result<Condition<'_>, &'static str> {
     let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default().trim());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
         (None, None) => Ok(Condition::None),
         (None, Some(_)) if is_read => Ok(Condition::None),
-        (Some(_), _) if is_read => Err("a read takes If-None-Match alone\n"),
+        (Some(_), _) if is_read => Err("a read supports only If-None-Match\n"),
         (Some("*"), None) => Ok(Condition::Present),
         (None, Some("*")) => Ok(Condition::Absent),
         (Some(tag), None) => {
             let version = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).filter(|tag| !tag.contains('"'));
-            version.map(Condition::Version).ok_or("If-Match takes *, or one ETag as it came, with its quotes\n")
+            version
+                .map(Condition::Version)
+                .ok_or("If-Match must be * or a single ETag, exactly as received, including its quotes\n")
         }
-        (None, Some(_)) => Err("of a write If-None-Match takes * only; nothing was changed\n"),
-        (Some(_), Some(_)) => Err("a request has one condition: If-Match or If-None-Match\n"),
+        (None, Some(_)) => Err("for a write, If-None-Match must be *; nothing was changed\n"),
+        (Some(_), Some(_)) => Err("If-Match and If-None-Match cannot be combined\n"),
     }
 }
 
@@ -162,11 +169,13 @@ fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response
             let values: Vec<_> = std::iter::once(&first).chain(&siblings).map(|value| text_or_base64(value)).collect();
             (StatusCode::MULTIPLE_CHOICES, json(&json!({ "values": values }))).into_response()
         }
-        Answer::Missing => (StatusCode::NOT_FOUND, "the key holds nothing\n").into_response(),
+        Answer::Missing => (StatusCode::NOT_FOUND, "key not found\n").into_response(),
         Answer::Stored => StatusCode::NO_CONTENT.into_response(),
-        Answer::Unmet => {
-            (StatusCode::PRECONDITION_FAILED, "the key holds something else; nothing was changed\n").into_response()
-        }
+        Answer::Unmet => (
+            StatusCode::PRECONDITION_FAILED,
+            "the key's current value does not satisfy the condition; nothing was changed\n",
+        )
+            .into_response(),
         Answer::Unknown(words) => unknown(&words),
         Answer::Failed(words) => refused(&words),
     };
@@ -179,7 +188,7 @@ fn respond(method: &Method, headers: &HeaderMap, answered: Answered) -> Response
     response
 }
 
-/// Nothing was done; by the first word it is known whether it is worth trying again.
+/// Builds the response for a request that had no effect. The error prefix determines whether a retry can succeed.
 fn refused(words: &str) -> Response {
     match words.split(' ').next() {
         Some("NOAUTH" | "WRONGPASS") => challenge(format!("{words}\n")),
@@ -190,7 +199,8 @@ fn refused(words: &str) -> Response {
 }
 
 fn unknown(words: &str) -> Response {
-    (StatusCode::GATEWAY_TIMEOUT, format!("nobody knows whether it was done: {words}\n")).into_response()
+    (StatusCode::GATEWAY_TIMEOUT, format!("outcome unknown, the write may or may not have been applied: {words}\n"))
+        .into_response()
 }
 
 fn later(words: impl Into<String>) -> Response {
@@ -223,7 +233,7 @@ mod tests {
                 value.map(|value| headers.insert(name, value.parse().unwrap()));
             }
             assert_eq!(condition(false, &headers).map_err(drop), expected, "{matches:?} {none_matches:?}");
-            // Whatever a read says, it is never taken for a write.
+            // A header on a read is never treated as a write precondition.
             let of_read = if matches.is_none() { Ok(Condition::None) } else { Err(()) };
             assert_eq!(condition(true, &headers).map_err(drop), of_read, "{matches:?} {none_matches:?}");
         }

@@ -1,29 +1,30 @@
-//! The admin port: is this process alive, may it be given work, and what has it counted. HTTP.
+//! The admin HTTP endpoint: liveness, readiness, metrics, cluster status and key access.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
-//! | `/livez` | 200 while the driver's loop turns; 503 once it has stood still for [`STANDSTILL_MAX`] |
-//! | `/readyz` | 200 while this node may be given work, otherwise 503; `?verbose` names each check and member |
-//! | `/readyz?quorum` | the same, and 503 also while a partition has no majority of its homes |
-//! | `/metrics` | everything counted, as OpenMetrics text |
-//! | `/v1/status` | the cluster as this node sees it, and how this node fares, as JSON |
-//! | `/v1/members` | the members alone, who leads, and who asks to be let in |
-//! | `/v1/ring` | who keeps which partition |
-//! | `/v1/epochs` | what the newest changes of the cluster did |
-//! | `/v1/events` | the newest lines of this node's log; with `?of=NAME` those whose events begin so |
-//! | `/ui/` | the status for people: one page, with script and without |
-//! | `/v1/kv/KEY` | one key: `GET`, `PUT`, `DELETE` ([`keys`]) |
+//! | `/livez` | 200 while the event loop runs; 503 once it has been stalled for [`STANDSTILL_MAX`] |
+//! | `/readyz` | 200 while this node can take requests, otherwise 503; `?verbose` lists each check and member |
+//! | `/readyz?quorum` | like `/readyz`, but also 503 while any partition lacks a majority of its replicas |
+//! | `/metrics` | all metrics, as OpenMetrics text |
+//! | `/v1/status` | this node's view of the cluster and its own health, as JSON |
+//! | `/v1/members` | the members, the Raft leader and pending join requests |
+//! | `/v1/ring` | the replicas of each partition |
+//! | `/v1/epochs` | the most recent configuration changes |
+//! | `/v1/events` | this node's most recent log lines; `?of=NAME` selects events by name prefix |
+//! | `/ui/` | a status page that works with or without JavaScript |
+//! | `/v1/kv/KEY` | `GET`, `PUT` or `DELETE` one key ([`keys`]) |
 //!
-//! `/livez` asks nothing of other members: were it to depend on them, one cut in the network would have every process
-//! killed. `/readyz` does not ask whether a quorum can be reached either, or the same cut would take every node out of
-//! its balancer; that shows in the body (`ok` or `degraded`) and in the metrics. Whoever wants to know asks with `?quorum`.
+//! `/livez` does not depend on other members, because a network partition would otherwise get every process killed. For
+//! the same reason `/readyz` does not require a quorum: a partition would remove every node from its load balancer. A
+//! missing quorum shows in the response body (`ok` or `degraded`) and in the metrics, and `?quorum` turns it into a
+//! 503.
 //!
-//! The first three are for everybody who reaches the port. What tells more is for this machine, and for whoever presents
-//! the admin token (`gate`).
+//! `/livez`, `/readyz` and `/metrics` need no authentication. The other paths are available only from the local machine
+//! or with the admin token (`gate`).
 //!
-//! However many connections others hold open, the newest is served (`connections`).
+//! A new connection is always served, however many other connections are open (`connections`).
 //!
-//! State: [`Status`], shared with whoever runs the node. Only `/v1/kv/` changes anything.
+//! State: [`Status`], shared with the code that runs the node. Only `/v1/kv/` modifies anything.
 
 mod auth;
 mod connections;
@@ -55,20 +56,21 @@ use tokio::sync::watch;
 use connections::Caller;
 pub use keys::Data;
 
-/// A loop that has not turned for so long is taken to hang. It turns every second at least.
+/// Time without an event loop iteration after which the loop is considered hung. A healthy loop iterates at least once
+/// per second.
 pub const STANDSTILL_MAX: Duration = Duration::from_secs(5);
 
-/// What the admin port knows of the node.
+/// The node state that the admin endpoint reports.
 pub struct Status {
     metrics: Arc<Metrics>,
-    /// Turns that the driver's loop has made.
+    /// Returns the number of event loop iterations so far.
     turns: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// The last count of turns that differed from the one before, and when it was seen.
+    /// The last observed iteration count, and the time at which it was first seen.
     last_turn: Mutex<(u64, Instant)>,
     started: Instant,
-    /// The cluster as configured, and as the node sees it once it runs.
+    /// The cluster view: from the configuration at first, then from the running node.
     cluster: Mutex<watch::Receiver<Arc<ClusterView>>>,
-    /// What opens this node's status to other machines.
+    /// The admin token, which grants access from other machines.
     token: Option<Secret>,
     data: OnceLock<Data>,
     storage_open: AtomicBool,
@@ -83,7 +85,8 @@ impl fmt::Debug for Status {
 }
 
 impl Status {
-    /// The status of a node whose loop counts its turns. `cluster` is what its configuration says.
+    /// Creates the status of a node. `cluster` is the view from its configuration, and `iterations` returns its event
+    /// loop's iteration count.
     pub fn new(
         metrics: Arc<Metrics>,
         cluster: ClusterView,
@@ -105,14 +108,14 @@ impl Status {
         }
     }
 
-    /// The node runs: this is the cluster as it sees it.
+    /// Switches to the cluster view of the running node.
     pub fn follow(&self, cluster: watch::Receiver<Arc<ClusterView>>) {
         *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
 
-    /// From now on there are data to ask for.
+    /// Enables key access through `/v1/kv/`.
     pub fn open_data(&self, data: Data) {
-        // A node opens once.
+        // This is called once per node, so the cell is still empty.
         let _ = self.data.set(data);
     }
 
@@ -120,22 +123,22 @@ impl Status {
         Arc::clone(&self.cluster.lock().unwrap_or_else(PoisonError::into_inner).borrow())
     }
 
-    /// The storage is open and its log is replayed.
+    /// Records that the storage is open and its log has been replayed.
     pub fn storage_is_open(&self) {
         self.storage_open.store(true, Ordering::Relaxed);
         self.log_replayed.store(true, Ordering::Relaxed);
     }
 
-    /// The node takes no new work and will end.
+    /// Records that the node is shutting down and accepts no new requests.
     pub fn is_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
         self.metrics.set_node_state(NodeState::Draining);
     }
 
-    /// Whether the loop turns.
+    /// Returns whether the event loop is making progress.
     fn is_alive(&self, now: Instant) -> bool {
         let turns = (self.turns)();
-        // Both halves are written together, so a panic elsewhere cannot have left them apart.
+        // Poisoning is harmless: both fields are written in one assignment.
         let mut last = self.last_turn.lock().unwrap_or_else(PoisonError::into_inner);
         if last.0 != turns {
             *last = (turns, now);
@@ -143,7 +146,7 @@ impl Status {
         now.duration_since(last.1) < STANDSTILL_MAX
     }
 
-    /// Every check by name, in the order in which a start passes them.
+    /// Returns the name and result of each readiness check, in the order in which they pass during startup.
     fn checks(&self) -> [(&'static str, bool); 5] {
         let state = self.metrics.node_state();
         [
@@ -156,32 +159,32 @@ impl Status {
     }
 }
 
-/// Binds the admin port. Done before the node starts, so that a port in use is told at once.
+/// Binds the admin port. Call this before starting the node, so that a port conflict is reported immediately.
 ///
 /// # Errors
-/// The system's, for this address.
+/// Returns the operating system error if the address cannot be bound.
 pub fn bind(address: &str) -> std::io::Result<std::net::TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-/// Serves the admin port on the current runtime until the process ends. Returns where it listens.
+/// Serves the admin endpoint on the current runtime until the process exits. Returns the listening address.
 ///
 /// # Errors
-/// The system's, when it does not take the socket.
+/// Returns the operating system error if the socket cannot be registered.
 pub fn spawn(listener: std::net::TcpListener, status: Arc<Status>) -> std::io::Result<SocketAddr> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let address = listener.local_addr()?;
     let router = router(status).into_make_service_with_connect_info::<Caller>();
     tokio::spawn(async move {
-        // It ends only with the runtime; a failed accept is tried again by the library.
+        // The server runs until the runtime shuts down; axum retries a failed accept.
         let _ = axum::serve(connections::BoundedListener::new(listener), router).await;
     });
     Ok(address)
 }
 
-/// The paths of the admin port.
+/// Builds the routes of the admin endpoint.
 fn router(status: Arc<Status>) -> Router {
     let guarded = Router::new()
         .route("/v1/status", get(|State(status): State<Arc<Status>>| async move { json(&status::report(&status)) }))
@@ -204,7 +207,7 @@ fn router(status: Arc<Status>) -> Router {
         .layer(DefaultBodyLimit::max(Config::VALUE_BYTES_LIMIT))
         .fallback(|| async {
             let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/epochs, /v1/events";
-            (StatusCode::NOT_FOUND, format!("there are {paths} and /v1/kv/KEY\n"))
+            (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
         .with_state(status)
 }
@@ -214,7 +217,7 @@ async fn livez(State(status): State<Arc<Status>>) -> Response {
         return (StatusCode::OK, "ok\n").into_response();
     }
     let seconds = STANDSTILL_MAX.as_secs();
-    let text = format!("the driver has not turned for {seconds} s\n");
+    let text = format!("the event loop has been stalled for {seconds} s\n");
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
@@ -235,7 +238,7 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
     }
     health.disk.iter().for_each(|trouble| writeln!(text, "{} {trouble}", trouble.kind.label()).expect(STRING));
     if !is_ready && !health.awaited.is_empty() {
-        writeln!(text, "the first start needs every member once; waiting for {}", health.awaited.join(", "))
+        writeln!(text, "bootstrap needs every member to connect once; waiting for {}", health.awaited.join(", "))
             .expect(STRING);
     }
     let summary = match (is_ready, health.trouble()) {
@@ -245,13 +248,13 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
         (true, Some(trouble)) => format!("no quorum: {trouble}"),
     };
     if let Some(why) = status.metrics.why_blank() {
-        writeln!(text, "this node stays out: {why}").expect(STRING);
+        writeln!(text, "this node is fenced: {why}").expect(STRING);
     }
     writeln!(text, "{summary}").expect(STRING);
     (code, text).into_response()
 }
 
-const STRING: &str = "a String takes all that is written to it";
+const STRING: &str = "writing to a String cannot fail";
 
 async fn metrics(State(status): State<Arc<Status>>) -> Response {
     process_stats::measure(&status.metrics);
@@ -261,12 +264,13 @@ async fn metrics(State(status): State<Arc<Status>>) -> Response {
 
 async fn events(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<String, String>>) -> Response {
     if let Some(unknown) = query.keys().find(|name| *name != "of") {
-        return (StatusCode::BAD_REQUEST, format!("there is no parameter '{unknown}', only of\n")).into_response();
+        return (StatusCode::BAD_REQUEST, format!("unknown parameter '{unknown}'; the only parameter is 'of'\n"))
+            .into_response();
     }
     json(&history::events(&status, query.get("of").map_or("", String::as_str)))
 }
 
-/// Nobody gets past it without leave.
+/// Middleware that rejects unauthorized requests.
 async fn guard(
     State(status): State<Arc<Status>>,
     ConnectInfo(caller): ConnectInfo<Caller>,

@@ -1,15 +1,14 @@
-//! What the system says about this process, read when somebody asks. Linux tells it under `/proc/self`; elsewhere the
-//! figures stay at zero.
+//! Process metrics, read on demand from `/proc/self`. They stay at zero on systems other than Linux.
 
 use crate::observe::metrics::Metrics;
 use quorate_console::stderr;
 use std::fs;
 
-/// Brings the `process_*` metrics up to date.
+/// Updates the `process_*` metrics and the count of dropped log lines.
 pub(super) fn measure(metrics: &Metrics) {
-    // One thread measures, so nobody counts between the two.
+    // Only one thread calls this, so the counter cannot change between the read and the increment.
     metrics.log_lines_lost.inc_by(stderr::stderr().lost() - metrics.log_lines_lost.get());
-    // A file that cannot be read leaves the last figure: a scrape is no place to fail.
+    // If a file is unreadable, keep the previous value: a scrape must not fail.
     if let Some(pages) = fs::read_to_string("/proc/self/statm").ok().as_deref().and_then(resident_pages) {
         metrics.process_memory_bytes.set(pages.saturating_mul(PAGE_BYTES));
     }
@@ -17,22 +16,22 @@ pub(super) fn measure(metrics: &Metrics) {
         metrics.process_cpu_seconds.set(ticks as f64 / TICKS_PER_SECOND);
     }
     if let Ok(entries) = fs::read_dir("/proc/self/fd") {
-        // One of them is the listing itself.
+        // Exclude the descriptor used for the listing itself.
         metrics.process_open_fds.set(entries.count() as i64 - 1);
     }
 }
 
-/// Memory pages of the machines this runs on; larger pages would only make the figure too small.
+/// Assumed page size. On a machine with larger pages, the reported memory is too low.
 const PAGE_BYTES: i64 = 4_096;
-/// The unit of `/proc/self/stat` on Linux.
+/// The unit of CPU times in `/proc/self/stat` on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 fn resident_pages(statm: &str) -> Option<i64> {
     statm.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// User and system time. The second field is the program's name in brackets and may hold anything, so fields are counted
-/// from its end.
+/// Returns the sum of user and system time. The second field is the program name in parentheses and may contain any
+/// character, so fields are counted from the last `)`.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);

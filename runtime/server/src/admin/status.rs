@@ -1,8 +1,9 @@
-//! `/v1/status`: the cluster as this node sees it, and how this node itself fares. The command line and the status page
-//! read it; both show its sentences as they stand.
+//! `/v1/status`: this node's view of the cluster, and its own health.
 //!
-//! Of the others it knows whether they can be reached; what they hold and how busy they are stands in their own reports,
-//! under `node` of their entry. Times are in microseconds, sizes in bytes.
+//! The command line and the status page both read this report and show its messages verbatim.
+//!
+//! For other members, the report has only their reachability. Their data and load appear in their own reports, under
+//! `node` in their member entry. Times are in microseconds and sizes in bytes.
 
 use super::history::log_line;
 use super::{Status, process_stats};
@@ -15,7 +16,7 @@ use crate::view::ClusterView;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 
-/// The load is told of so many seconds.
+/// The window over which load is reported, in seconds.
 const LOAD_SECONDS: usize = 10;
 
 pub(super) fn report(status: &Status) -> Value {
@@ -49,7 +50,7 @@ fn newcomer(card: &Applicant) -> Value {
     json!({ "name": card.name, "peer": card.peer, "client": card.client, "admin": card.admin })
 }
 
-/// `/v1/members`: as `quorate cluster members` has them, without what each node says of itself.
+/// `/v1/members`: the members in the format of `quorate cluster members`, without the per-node details.
 pub(super) fn membership(status: &Status) -> Value {
     let (cluster, health) = (status.cluster(), status.metrics.health());
     let mut members = members(status, &cluster, &health);
@@ -64,7 +65,7 @@ pub(super) fn membership(status: &Status) -> Value {
     })
 }
 
-/// `/v1/ring`: who keeps which partition. It changes with the epoch only.
+/// `/v1/ring`: the replicas of each partition. It changes only with the epoch.
 pub(super) fn ring(status: &Status) -> Value {
     let cluster = status.cluster();
     json!({ "schema": "quorate.ring/1", "epoch": cluster.epoch(), "homes": cluster.homes() })
@@ -84,7 +85,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
         let known = if at == cluster.me() {
             json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
         } else {
-            // Nothing is known of the others before the node runs.
+            // There is no information about other members until the node is running.
             let other = health.members.iter().find(|other| other.name == member.name);
             let since = other.and_then(|other| other.since);
             let way = other.map(|other| other.way).unwrap_or_default();
@@ -104,17 +105,17 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value
     entries.collect()
 }
 
-/// This node alone.
+/// Returns the details of this node.
 fn node(status: &Status, health: &Health) -> Value {
     let metrics = &status.metrics;
     process_stats::measure(metrics);
     let mut troubles: Vec<String> =
         health.disk.iter().map(|found| format!("{}: {found}", found.kind.label())).collect();
-    troubles.extend(health.clock.iter().map(|why| format!("clock: {why}; new writes in lww keyspaces are refused")));
+    troubles.extend(health.clock.iter().map(|why| format!("clock: {why}; new writes in lww keyspaces are rejected")));
     let why_blank = metrics.why_blank().filter(|_| metrics.node_state() == NodeState::Blank);
-    troubles.extend(why_blank.map(|why| format!("it stays out: {why}")));
+    troubles.extend(why_blank.map(|why| format!("fenced: {why}")));
     if !status.is_alive(Instant::now()) {
-        troubles.push("it stands still: nothing has moved for 5 s".to_owned());
+        troubles.push("stalled: the event loop has made no progress for 5 s".to_owned());
     }
     let seconds = metrics.load.seconds();
     let newest = &seconds[seconds.len().saturating_sub(LOAD_SECONDS)..];
@@ -140,7 +141,7 @@ fn node(status: &Status, health: &Health) -> Value {
         "disk_total_bytes": space.total_bytes,
         "memory_bytes": metrics.process_memory_bytes.get(),
         "kept_for": kept_for,
-        // By what this node has read: whoever acts on it must not be told of a second ago.
+        // Computed from the current cluster view, because tools act on this value and it must not be a second old.
         "refilling": status.cluster().refilling(),
         "leader": leader,
         "equal_us": equal.collect::<Map<String, Value>>(),

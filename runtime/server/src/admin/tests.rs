@@ -39,7 +39,8 @@ fn bench() -> Bench {
     Bench { status, turns, metrics }
 }
 
-/// Asks over a real socket, on the loop that a node would share; returns status line and body.
+/// Sends a GET request over a real socket, on a single-threaded runtime like the node's. Returns the status line and
+/// the body.
 fn ask(status: &Arc<Status>, path: &str) -> (String, String) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -81,7 +82,7 @@ fn a_node_that_stays_out_says_why() {
     metrics.set_why_blank("its disk was lost".to_owned());
     let (code, body) = ask(&status, "/readyz");
     assert_eq!(code, "HTTP/1.1 503 Service Unavailable");
-    assert_eq!(body, "[-]joined failed\nthis node stays out: its disk was lost\nnot ready\n");
+    assert_eq!(body, "[-]joined failed\nthis node is fenced: its disk was lost\nnot ready\n");
 }
 
 #[test]
@@ -97,11 +98,11 @@ fn missing_members_degrade_a_node_but_do_not_unready_it() {
     assert_eq!(code, "HTTP/1.1 200 OK");
     assert_eq!(body, "degraded: cannot reach n2 (down); 6 of 16 partitions have no quorum\n");
     let (code, body) = ask(&status, "/readyz?quorum");
-    assert_eq!(code, "HTTP/1.1 503 Service Unavailable", "whoever asks for the quorum is told");
+    assert_eq!(code, "HTTP/1.1 503 Service Unavailable", "?quorum fails while a partition has no quorum");
     assert_eq!(body, "no quorum: cannot reach n2 (down); 6 of 16 partitions have no quorum\n");
     let verbose = ask(&status, "/readyz?verbose").1;
-    assert!(verbose.contains("\nmember n2 down, 0 bytes wait, 0 messages dropped\n"), "{verbose}");
-    assert_eq!(ask(&status, "/livez").0, "HTTP/1.1 200 OK", "liveness never asks for peers");
+    assert!(verbose.contains("\nmember n2 down, 0 bytes queued, 0 messages dropped\n"), "{verbose}");
+    assert_eq!(ask(&status, "/livez").0, "HTTP/1.1 200 OK", "liveness does not depend on peers");
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn a_loop_that_stands_still_is_not_alive() {
     assert!(status.is_alive(after(5)));
     assert!(!status.is_alive(after(7)));
     turns.store(2, Ordering::Relaxed);
-    assert!(status.is_alive(after(60)), "it turns again");
+    assert!(status.is_alive(after(60)), "the event loop is making progress again");
 }
 
 #[test]
@@ -124,13 +125,13 @@ fn whoever_comes_is_answered_whatever_others_hold_open() {
     runtime.block_on(async {
         let address = spawn(bind("127.0.0.1:0").unwrap(), Arc::clone(&status)).unwrap();
         let connect = || async { tokio::net::TcpStream::connect(address).await.unwrap() };
-        // Some never say anything, some never finish, some ask for more than anybody takes and never read.
+        // Some clients send nothing, some send a partial request, and some pipeline many requests and never read.
         let metrics = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
         let talks: [&[u8]; 3] = [b"", b"GET /live", &metrics];
         let mut held = Vec::new();
         for visitor in 0..4 * connections::CONNECTIONS_MAX {
             let stream = connect().await;
-            // Nobody need take it all.
+            // A partial write is fine here.
             let _ = stream.try_write(talks[visitor % talks.len()]);
             if visitor % 16 == 0 {
                 let mut answer = [0; 9];
@@ -141,10 +142,10 @@ fn whoever_comes_is_answered_whatever_others_hold_open() {
             }
             held.push(stream);
         }
-        // The first have made room: they are hung up on.
+        // The oldest connections have been evicted.
         let mut rest = Vec::new();
         let first = tokio::time::timeout(Duration::from_secs(60), held[0].read_to_end(&mut rest)).await;
-        assert!(first.is_ok(), "a connection that nobody needs is closed");
+        assert!(first.is_ok(), "the oldest idle connection is closed");
     });
 }
 
@@ -200,7 +201,7 @@ fn the_status_tells_of_the_cluster_and_of_this_node() {
     let report = ask_json();
     assert_eq!(
         report["summary"],
-        "n2 down for 0 s, n3 down for 0 s; no quorum: only requests at level one are answered"
+        "n2 down for 0 s, n3 down for 0 s; no quorum: only requests at consistency level one succeed"
     );
     assert_eq!(report["keyspaces"][0]["prefix"], "cas:");
     let [own, other] = [0, 1].map(|at| &report["members"][at]);

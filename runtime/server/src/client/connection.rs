@@ -1,4 +1,4 @@
-//! A client's end of a RESP2 connection: requests out, replies in, in order. Enough for our own server and for redis.
+//! The client side of a RESP2 connection. It implements enough of the protocol to talk to Quorate and to Redis.
 
 use std::io;
 use std::time::Duration;
@@ -8,59 +8,59 @@ use redis_protocol::resp2::types::OwnedFrame;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// One reply as it came.
+/// A decoded RESP2 reply.
 pub type Reply = OwnedFrame;
 
-/// A reply longer than this is no reply to anything we ask: the largest value, in brackets.
+/// Maximum reply size: enough for the largest value plus its framing.
 const REPLY_BYTES_MAX: usize = 8 << 20;
 
-/// One connection. Requests may be pipelined; replies come in their order.
+/// A RESP2 connection. Requests may be pipelined; replies arrive in request order.
 #[derive(Debug)]
 pub struct Connection<S = TcpStream> {
     stream: S,
     output: Vec<u8>,
     input: Vec<u8>,
-    /// Up to here `input` is decoded.
+    /// The number of bytes of `input` that have been decoded.
     consumed: usize,
-    /// A call was given up: what comes next may be its reply.
+    /// Set if a call was abandoned, because the next reply may belong to that call.
     is_spent: bool,
 }
 
 impl Connection {
-    /// Connects, or gives up after `patience`.
+    /// Connects to `address` within `timeout`.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the connection error, or `TimedOut`.
     pub async fn open(address: &str, patience: Duration) -> io::Result<Self> {
         Ok(Self::over(dial(address, patience).await?))
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Speaks over what is connected.
+    /// Wraps an established stream.
     pub const fn over(stream: S) -> Self {
         Connection { stream, output: Vec::new(), input: Vec::new(), consumed: 0, is_spent: false }
     }
 
-    /// Puts a request at the end of what [`Connection::flush`] sends.
+    /// Queues a request for the next [`Connection::flush`].
     pub fn push(&mut self, arguments: &[&[u8]]) {
         encode(&mut self.output, arguments);
     }
 
-    /// Sends what was pushed.
+    /// Sends the queued requests.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the I/O error if the write fails.
     pub async fn flush(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.output).await?;
         self.output.clear();
         Ok(())
     }
 
-    /// The next reply.
+    /// Reads the next reply.
     ///
     /// # Errors
-    /// The system's, or what comes is no reply.
+    /// Fails on an I/O error, or if the data is not a valid reply.
     pub async fn read(&mut self) -> io::Result<Reply> {
         loop {
             let waiting = &self.input[self.consumed..];
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return Ok(reply);
             }
             if waiting.len() > REPLY_BYTES_MAX {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply has no end"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply exceeds the maximum size"));
             }
             self.input.drain(..self.consumed);
             self.consumed = 0;
@@ -85,14 +85,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// One request and its reply. After an error, or if it is dropped before its end, every further call fails: the next reply may be
-    /// this one's.
+    /// Sends one request and waits for its reply.
+    ///
+    /// After an error, or if the future is dropped before it completes, all later calls fail, because the next reply
+    /// could belong to this request.
     ///
     /// # Errors
-    /// As [`Connection::read`], or it took too long, or a call before it did.
+    /// Fails like [`Connection::read`], on a timeout, or if an earlier call was abandoned.
     pub async fn call(&mut self, arguments: &[&[u8]], patience: Duration) -> io::Result<Reply> {
         if self.is_spent {
-            return Err(io::Error::new(io::ErrorKind::NotConnected, "a call before this one was given up"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotConnected,
+                "the connection is unusable because an earlier call was abandoned",
+            ));
         }
         self.is_spent = true;
         self.push(arguments);
@@ -106,10 +111,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(reply)
     }
 
-    /// Says the password. `Some` when it is not taken: in whose words.
+    /// Sends `AUTH`. Returns the server's error message if the password is rejected.
     ///
     /// # Errors
-    /// As [`Connection::call`].
+    /// The same as for [`Connection::call`].
     pub async fn authenticate(&mut self, password: &[u8], patience: Duration) -> io::Result<Option<String>> {
         match self.call(&[b"AUTH", password], patience).await? {
             Reply::Error(words) => Ok(Some(words)),
@@ -118,14 +123,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Connects to an address, or gives up after `patience`.
+/// Opens a TCP connection to `address` within `timeout`.
 ///
 /// # Errors
-/// The system's.
+/// Returns the connection error, or `TimedOut`.
 pub async fn dial(address: &str, patience: Duration) -> io::Result<TcpStream> {
     let connecting = tokio::time::timeout(patience, TcpStream::connect(address)).await;
     let stream = connecting.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    // Where nobody listens on a port of the ephemeral range, the kernel may connect a socket to itself.
+    // If nothing listens on a port in the ephemeral range, the kernel may connect the socket to itself.
     if stream.local_addr()? == stream.peer_addr()? {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
@@ -133,7 +138,7 @@ pub async fn dial(address: &str, patience: Duration) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A request as an array of bulk strings.
+/// Encodes a request as an array of bulk strings.
 pub fn encode(output: &mut Vec<u8>, arguments: &[&[u8]]) {
     let line = |output: &mut Vec<u8>, kind: u8, number: usize| {
         output.push(kind);

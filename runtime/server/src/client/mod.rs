@@ -1,7 +1,8 @@
-//! A client of our own nodes: one operation, and what its answer means.
+//! A minimal client for Quorate nodes: sends one operation and interprets the reply.
 //!
-//! `Q.GET`, `Q.PUT` and `Q.DEL` with `META` tell the version; an error says whether the write may have happened
-//! ("indeterminate") and under which version, which a retry presents to be the same write.
+//! With `META`, the replies to `Q.GET`, `Q.PUT` and `Q.DEL` include the version. An error states whether the write may
+//! have been applied ("indeterminate") and with which version. A retry passes that version back, so that it counts as
+//! the same write.
 
 use std::io;
 use std::time::Duration;
@@ -13,62 +14,62 @@ mod connection;
 
 pub use connection::{Connection, Reply, dial, encode};
 
-/// What is asked.
+/// The kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// What does a key hold?
+    /// Read a key.
     Get,
-    /// It is to hold this.
+    /// Write a value.
     Put,
-    /// The same, if it holds what its writer says.
+    /// Write a value if a condition on the current value holds.
     Cas,
-    /// It is to hold nothing.
+    /// Delete a key.
     Delete,
 }
 
-/// What an answer means.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// A value.
+    /// The read returned this value.
     Value(Vec<u8>),
-    /// There is none.
+    /// The key has no value.
     Missing,
-    /// It is done.
+    /// The write was acknowledged.
     Stored,
-    /// Nothing was changed: the key does not hold what it had to.
+    /// The condition did not hold, and nothing was changed.
     Unmet,
-    /// It did not happen: no quorum, overloaded, refused. The words say which.
+    /// The operation had no effect. The message gives the reason: no quorum, overload or rejection.
     Failed(String),
-    /// It may have happened, or may yet.
+    /// The outcome is indeterminate: the write may have been applied, or may still be.
     Unknown(String),
 }
 
-/// An answer with what came beside it.
+/// The outcome of an operation, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
-    /// What it means.
+    /// The outcome.
     pub answer: Answer,
-    /// The version seen or chosen, where the answer names one.
+    /// The version that was read or assigned, if the reply includes one.
     pub version: Option<String>,
-    /// What a later write passes back as `CTX`.
+    /// The causal context, which a later write passes back as `CTX`.
     pub context: Option<String>,
-    /// Values that stand beside that of the answer, since their writers did not know of each other.
+    /// Additional values, written concurrently with the one in `answer`.
     pub siblings: Vec<Vec<u8>>,
-    /// Of a read: whose copies stand behind it.
+    /// For a read: the replicas that contributed to the result.
     pub via: Vec<String>,
-    /// Of a read: how long ago the newest of it was written.
+    /// For a read: the age of the newest value, in milliseconds.
     pub age_ms: Option<i64>,
-    /// For how many homes others stood in.
+    /// The number of replicas that were replaced by fallback replicas.
     pub hints: u8,
 }
 
 impl Answered {
-    /// An answer without anything beside it.
+    /// Creates a response without metadata.
     pub fn plain(answer: Answer) -> Self {
         Answered { answer, version: None, context: None, siblings: Vec::new(), via: Vec::new(), age_ms: None, hints: 0 }
     }
 
-    /// What came of a command that looks at a key and writes it in one step, if that went well.
+    /// Interprets the reply to a conditional write.
     pub fn of_attempt(reply: Reply) -> Self {
         match reply {
             Reply::Error(text) => failure(text),
@@ -77,40 +78,41 @@ impl Answered {
         }
     }
 
-    /// Whether others stood in for homes. Then it is no quorum, whatever level was asked for.
+    /// Returns whether fallback replicas took part. If so, the result does not come from a strict quorum, whatever
+    /// level was requested.
     pub fn is_sloppy(&self) -> bool {
         self.hints > 0
     }
 
-    /// Whether it is what was asked for.
+    /// Returns whether the operation completed with a definite result.
     pub fn is_served(&self) -> bool {
         !matches!(self.answer, Answer::Failed(_) | Answer::Unknown(_))
     }
 }
 
-/// One operation to ask for.
+/// The parameters of one operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asked<'a> {
-    /// Which key.
+    /// The key.
     pub key: &'a [u8],
-    /// What a put writes.
+    /// The value to write.
     pub value: &'a [u8],
-    /// What has to be there for that, in the words of `Q.CAS`.
+    /// The condition of a compare-and-set, as `Q.CAS` arguments.
     pub when: &'a [&'a [u8]],
-    /// The consistency level; that of the keyspace if absent.
+    /// The consistency level. `None` uses the keyspace's default.
     pub level: Option<&'a str>,
-    /// What its client has seen.
+    /// The causal context from an earlier reply.
     pub context: Option<&'a str>,
-    /// A retry: the version that an indeterminate answer named.
+    /// For a retry: the version from the indeterminate reply.
     pub presented: Option<&'a str>,
-    /// For keys of chains: the name that a node gave the client, and the client's count.
+    /// For chain keyspaces, the request ID: the client ID assigned by a node, and the client's sequence number.
     pub id: Option<(&'a str, u64)>,
 }
 
-/// Asks a node.
+/// Sends one operation to a node and interprets the reply.
 ///
 /// # Errors
-/// No answer came: nobody knows what became of a write.
+/// Fails if no reply arrives. The outcome of a write is then unknown.
 pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S>,
     verb: Verb,
@@ -145,7 +147,7 @@ fn interpret(verb: Verb, reply: Reply) -> Answered {
         Reply::Integer(_) if verb == Verb::Cas => return Answered::of_attempt(reply),
         Reply::Array(_) => pairs(reply),
         other => {
-            let answer = Answer::Failed(format!("an answer that is not of a node of ours: {other:?}"));
+            let answer = Answer::Failed(format!("unexpected reply, is this a Quorate node? {other:?}"));
             return Answered::plain(answer);
         }
     };
@@ -179,7 +181,7 @@ fn failure(text: String) -> Answered {
     Answered { version, ..Answered::plain(answer) }
 }
 
-/// The fields of a map, which comes as an array of names and values in turn.
+/// Returns the entries of a map reply, which RESP2 encodes as an array of alternating names and values.
 pub fn pairs(map: Reply) -> Vec<(String, Reply)> {
     let Reply::Array(fields) = map else { return Vec::new() };
     let (mut pairs, mut fields) = (Vec::new(), fields.into_iter());
@@ -189,7 +191,7 @@ pub fn pairs(map: Reply) -> Vec<(String, Reply)> {
     pairs
 }
 
-/// A text that came alone.
+/// Returns the text of a simple or bulk string reply.
 pub fn word(reply: &Reply) -> Option<String> {
     match reply {
         Reply::BulkString(bytes) | Reply::SimpleString(bytes) => String::from_utf8(bytes.clone()).ok(),
@@ -197,7 +199,7 @@ pub fn word(reply: &Reply) -> Option<String> {
     }
 }
 
-/// A value as histories and answers hold it: a text, or its bytes in base64 where it is none.
+/// Encodes a value for JSON histories and responses: as a string if it is UTF-8, otherwise as base64.
 pub fn text_or_base64(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),
@@ -238,7 +240,8 @@ mod tests {
             ),
             ("QUORUM have 1 need 2 (timed out; nothing was written)", false, None),
             (
-                "ERR this ID is older than what this node remembers: it may have been done (indeterminate); read first",
+                "ERR request ID is older than this node's deduplication history, so it may have been applied \
+                 (indeterminate); read the key before retrying",
                 true,
                 None,
             ),

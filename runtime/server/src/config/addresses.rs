@@ -1,4 +1,4 @@
-//! Addresses: whether they can be what they are said to be, each alone and all together.
+//! Validation of member and listen addresses, individually and against each other.
 
 use super::keys::Sections;
 use super::load::MemberEntry;
@@ -12,42 +12,46 @@ pub(super) fn check_members(members: &[MemberEntry], problems: &mut Vec<String>)
     for (at, member) in members.iter().enumerate() {
         let place = format!("[[member]] {}", at + 1);
         if member.id == 0 {
-            problems.push(format!("{place}: member.id is missing; number the members from 1 on"));
+            problems.push(format!("{place}: member.id is missing; number the members starting at 1"));
         } else if let Some(before) = ids.insert(member.id, at + 1) {
-            problems.push(format!("{place}: member.id {} is that of [[member]] {before}", member.id));
+            problems.push(format!("{place}: member.id {} is already used by [[member]] {before}", member.id));
         }
         if let Some(before) = names.insert(&member.name, at + 1).filter(|_| member.id != 0) {
-            problems.push(format!("{place}: member.name {:?} is that of [[member]] {before}", member.name));
+            problems.push(format!("{place}: member.name {:?} is already used by [[member]] {before}", member.name));
         }
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
         if member.name.len() > 64 || !member.name.chars().all(is_plain) {
-            problems
-                .push(format!("{place}: member.name {:?} has letters, digits, '-', '_', '.', at most 64", member.name));
+            problems.push(format!(
+                "{place}: member.name {:?} is invalid; use at most 64 letters, digits, '-', '_' or '.'",
+                member.name
+            ));
         }
         if let Some(other) = members.iter().find(|other| other.id != member.id && other.id.to_string() == member.name) {
             let (name, id) = (&member.name, other.id);
-            problems.push(format!("{place}: member.name {name:?} is the number of another member, {id}"));
+            problems.push(format!("{place}: member.name {name:?} conflicts with member.id {id} of another member"));
         }
         let addresses = [("peer", &member.peer), ("client", &member.client), ("admin", &member.admin)];
         for (key, address) in addresses.into_iter().filter(|(key, address)| *key != "admin" || !address.is_empty()) {
             let Some((host, port)) = split_address(address) else {
-                problems.push(format!("{place}: member.{key} is {address:?}; it takes host:port, as others reach it"));
+                problems.push(format!(
+                    "{place}: member.{key} is {address:?}; expected the host:port at which this member is reachable"
+                ));
                 continue;
             };
             if port == 0 || is_unspecified(&host) || host.contains(char::is_whitespace) {
                 let what = if port == 0 { "port 0" } else { "that host" };
-                problems.push(format!("{place}: member.{key} is {address:?}; nobody can reach {what}"));
+                problems.push(format!("{place}: member.{key} is {address:?}; other machines cannot connect to {what}"));
                 continue;
             }
             let here = format!("member.{key} of [[member]] {}", at + 1);
             if let Some(before) = taken.insert((host.to_ascii_lowercase(), port), here) {
-                problems.push(format!("{place}: member.{key} is {address:?}, and so is {before}"));
+                problems.push(format!("{place}: member.{key} is {address:?}, which is already used as {before}"));
             }
         }
     }
 }
 
-/// Two of this node's own ports cannot be one.
+/// Checks that no two of this node's listeners use the same port.
 pub(super) fn check_listeners(sections: &Sections, problems: &mut Vec<String>) {
     let listen = &sections.listen;
     let mut addresses = vec![("listen.client", &listen.client), ("listen.peer", &listen.peer)];
@@ -60,14 +64,16 @@ pub(super) fn check_listeners(sections: &Sections, problems: &mut Vec<String>) {
             let Some((other_host, other_port)) = split_address(other) else { continue };
             let is_same = host == other_host || is_unspecified(&host) || is_unspecified(&other_host);
             if port == other_port && is_same {
-                problems
-                    .push(format!("{key} is {address:?}, and {other_key} is {other:?}: each needs a port of its own"));
+                problems.push(format!(
+                    "{key} is {address:?} and {other_key} is {other:?}; each listener needs its own port"
+                ));
             }
         }
     }
 }
 
-/// Where this node listens on other ports than others are told. Right behind a relay, and wrong everywhere else.
+/// Returns a warning for each listen port that differs from the advertised one. A difference is correct only behind a
+/// proxy.
 pub(super) fn check_announced(me: &MemberEntry, sections: &Sections) -> Vec<String> {
     let listen = &sections.listen;
     let pairs = [("peer", &listen.peer, &me.peer), ("client", &listen.client, &me.client)];
@@ -76,16 +82,19 @@ pub(super) fn check_announced(me: &MemberEntry, sections: &Sections) -> Vec<Stri
     let name = &me.name;
     differ
         .map(|(key, here, told)| {
-            format!("listen.{key} is {here:?}, and the others are told to reach {name} at {told:?}: is there a relay between?")
+            format!(
+                "listen.{key} is {here:?}, but {name} is advertised at {told:?}; this works only if a proxy \
+                 forwards between the two"
+            )
         })
         .collect()
 }
 
-/// Host and port of `host:port` or `[v6]:port`.
+/// Splits `host:port` or `[v6]:port` into host and port.
 pub(super) fn split_address(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    // A bare colon in the host would be an IPv6 address whose port is anybody's guess.
+    // An unbracketed colon in the host means an IPv6 address, where the port would be ambiguous.
     if bare.is_none() && (host.contains(':') || host.is_empty()) {
         return None;
     }
@@ -96,7 +105,7 @@ pub(super) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// Good for listening everywhere, and for reaching nobody.
+/// Returns whether `host` is a wildcard address, which can be listened on but not connected to.
 fn is_unspecified(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }

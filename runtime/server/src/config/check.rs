@@ -1,4 +1,5 @@
-//! From values to what a node runs on. Every rule that ties keys together stands here, and each says which key to change.
+//! Configuration validation: turns loaded values into `Settings`. All constraints between keys are checked here, and
+//! each error names the key to change.
 
 use super::addresses::{self, is_loopback, split_address};
 use super::keys::Sections;
@@ -18,55 +19,56 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
-/// What a node runs on: checked values, and what follows from them.
+/// A node's validated configuration and the values derived from it.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's number.
+    /// This node's id.
     pub me: NodeId,
     /// This node's name.
     pub name: String,
-    /// The founding record that the configuration describes.
+    /// The bootstrap configuration of the cluster, as described by this node's configuration.
     pub founding: Founding,
-    /// Whether it names keyspaces. If not, a data directory keeps those that it was founded with.
+    /// Whether the configuration lists keyspaces. If not, an existing data directory keeps those it was bootstrapped
+    /// with.
     pub names_keyspaces: bool,
-    /// Patience and limits of the core.
+    /// Timeouts and limits of the core state machine.
     pub node: NodeConfig,
-    /// All members: what clients are told of them, and where their peers reach them.
+    /// All members, with their advertised client and peer addresses.
     pub members: Vec<MemberView>,
-    /// What this node says of itself where it has to ask to be let in.
+    /// The description of itself that this node sends in a join request.
     pub applicant: Applicant,
-    /// Whom it asks who the members are, if its configuration does not say.
+    /// Peer addresses from which to fetch the member list if the configuration has none.
     pub seeds: Vec<String>,
-    /// How records are kept.
+    /// The storage engine and its options.
     pub engine: EngineSettings,
-    /// Limits of each client connection.
+    /// Per-connection client limits.
     pub session: SessionLimits,
-    /// What clients must know.
+    /// The password that clients must present.
     pub password: Option<Secret>,
-    /// What members share.
+    /// The secret shared by all members.
     pub secret: Option<Secret>,
-    /// What whoever asks for more than health and metrics from another machine must know.
+    /// The token that remote admin requests must present, except for health checks and metrics.
     pub admin_token: Option<Secret>,
-    /// What an operator should know, though it is no error.
+    /// Warnings for the operator. They do not prevent startup.
     pub warnings: Vec<String>,
-    /// Every value that stands once, in its range.
+    /// All single-valued keys, each within its allowed range.
     pub sections: Sections,
 }
 
-/// How data is kept.
+/// The storage engine and its options.
 #[derive(Clone, Debug)]
 pub enum EngineSettings {
-    /// A log and a tree.
+    /// A write-ahead log and an LSM tree.
     Lsm(DiskOptions),
-    /// Nothing is durable.
+    /// In memory only; nothing is durable.
     Memory,
 }
 
 impl Config {
-    /// Checks that all values fit each other, and reads the secrets.
+    /// Validates the values against each other and reads the secret files.
     ///
     /// # Errors
-    /// [`Problems`]: every rule that is broken, with the key to change.
+    /// Returns [`Problems`] with every violated constraint and the key to change.
     pub fn check(&self) -> Result<Settings, Problems> {
         let mut problems = Vec::new();
         let settings = self.settings(&mut problems);
@@ -76,7 +78,7 @@ impl Config {
         }
     }
 
-    /// `None` when the problems found so far leave nothing to build on.
+    /// Builds the settings. Returns `None` if `problems` contains errors that prevent this.
     fn settings(&self, problems: &mut Vec<String>) -> Option<Settings> {
         let sections = &self.sections;
         sections.check(problems);
@@ -126,7 +128,7 @@ impl Config {
         })
     }
 
-    /// The members of the file, or this node alone.
+    /// Returns the members listed in the file, or only this node if there are none.
     fn all_members(&self) -> Vec<MemberEntry> {
         if !self.members.is_empty() {
             return self.members.clone();
@@ -138,32 +140,34 @@ impl Config {
         vec![MemberEntry { id: 1, name, peer, client, ..MemberEntry::default() }]
     }
 
-    /// Addresses of members that know the others.
+    /// Returns the addresses in `cluster.seeds`.
     fn seeds(&self) -> Vec<String> {
         let seeds = self.sections.cluster.seeds.split(',').map(str::trim).filter(|seed| !seed.is_empty());
         seeds.map(str::to_owned).collect()
     }
 
-    /// What ties `cluster.seeds` to other keys.
+    /// Validates `cluster.seeds` and its constraints on other keys.
     fn check_seeds(&self, problems: &mut Vec<String>) {
         let seeds = self.seeds();
         let wrong =
             seeds.iter().filter(|seed| split_address(seed).is_none_or(|(host, port)| host.is_empty() || port == 0));
-        problems.extend(wrong.map(|seed| format!("cluster.seeds has {seed:?}; it takes host:port of other members")));
+        problems.extend(
+            wrong.map(|seed| format!("cluster.seeds contains {seed:?}; expected the host:port of another member")),
+        );
         if seeds.is_empty() {
             return;
         }
         if self.members.is_empty() {
-            // Others are told to reach this node where it listens.
+            // Without a member list, the listen addresses are also the advertised ones.
             addresses::check_members(&self.all_members(), problems);
         }
         for (is_wrong, words) in [
-            (!self.members.is_empty(), "the file names the members in [[member]]: leave one of the two out"),
-            (self.sections.cluster.bootstrap, "cluster.bootstrap founds a new one: leave one of the two out"),
-            (self.sections.node.id.is_empty(), "node.id is missing: say what this node is to be called"),
+            (!self.members.is_empty(), "the file also lists [[member]] entries; remove one of the two"),
+            (self.sections.cluster.bootstrap, "cluster.bootstrap creates a new one; remove one of the two"),
+            (self.sections.node.id.is_empty(), "node.id is missing; set it to a name for this node"),
         ] {
             if is_wrong {
-                problems.push(format!("cluster.seeds joins a cluster that is there, and {words}"));
+                problems.push(format!("cluster.seeds joins an existing cluster, but {words}"));
             }
         }
     }
@@ -190,10 +194,10 @@ impl Config {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         let names = names.join(", ");
         if id.is_empty() {
-            return Err(format!("node.id is missing; say which member this is: one of {names}"));
+            return Err(format!("node.id is missing; set it to this node's member name, one of {names}"));
         }
         let found = members.iter().find(|member| member.name == *id || member.id.to_string() == *id);
-        found.ok_or_else(|| format!("node.id is {id:?}, which is no member; there are {names}"))
+        found.ok_or_else(|| format!("node.id is {id:?}, which is not a member; the members are {names}"))
     }
 
     fn founding(&self, members: &[MemberEntry]) -> Result<Founding, Vec<String>> {
@@ -205,12 +209,13 @@ impl Config {
         let mut problems = Vec::new();
         if rf == 0 || usize::from(rf) > members.len() || rf > Founding::RF_LIMIT {
             let count = members.len();
-            problems
-                .push(format!("cluster.rf is {rf}; it lies between 1 and the number of members, {count}, at most 15"));
+            problems.push(format!(
+                "cluster.rf is {rf}; it must be between 1 and the number of members ({count}), and at most 15"
+            ));
         }
         if !cluster.partitions.is_power_of_two() || !(16..=16_384).contains(&cluster.partitions) {
             let partitions = cluster.partitions;
-            problems.push(format!("cluster.partitions is {partitions}; it is a power of two from 16 to 16384"));
+            problems.push(format!("cluster.partitions is {partitions}; it must be a power of two from 16 to 16384"));
         }
         let defaults = KeyspaceEntry::defaults();
         let entries = if self.keyspaces.is_empty() { &defaults[..] } else { &self.keyspaces };
@@ -220,7 +225,8 @@ impl Config {
             .filter_map(|keyspace| keyspace.map_err(|problem| problems.push(problem)).ok());
         let keyspaces: Vec<_> = keyspaces.collect();
         if self.sections.limits.hints.0 == 0 && keyspaces.iter().any(|keyspace| keyspace.sloppy) {
-            let text = "sloppy = true has members stand in for others, and limits.hints is 0: they would have no room for that";
+            let text = "sloppy = true needs space for hints on fallback replicas, but limits.hints is 0; raise it or \
+                 remove sloppy";
             problems.push(text.to_owned());
         }
         if !problems.is_empty() {
@@ -229,7 +235,7 @@ impl Config {
         let number = ClusterId(xxhash_rust::xxh3::xxh3_64(cluster.name.as_bytes()));
         let domain = |member: &MemberEntry| {
             let or_own = |text: &str, own: String| if text.is_empty() { own } else { text.to_owned() };
-            // A member that names no rack is one of its own.
+            // A member without a rack is treated as being alone in its own rack.
             let rack = or_own(&member.rack, format!("rack of {}", member.name));
             let region = or_own(&member.region, Member::REGION.to_owned());
             Member { region, ..Member::new(NodeId(member.id), or_own(&member.zone, "default".to_owned()), rack) }
@@ -278,7 +284,7 @@ impl Config {
         })
     }
 
-    /// What other machines could do; returns what is only worth a warning.
+    /// Checks the listeners that other machines can reach. Adds errors to `problems` and returns the warnings.
     fn check_exposure(&self, is_open: bool, problems: &mut Vec<String>) -> Vec<String> {
         let listen = &self.sections.listen;
         let mut warnings = Vec::new();
@@ -286,7 +292,7 @@ impl Config {
             [("listen.client", &listen.client), ("listen.peer", &listen.peer), ("listen.admin", &listen.admin)];
         for (key, address) in addresses {
             let Some((host, _)) = split_address(address) else {
-                problems.push(format!("{key} is {address:?}; it takes host:port, such as 127.0.0.1:6379"));
+                problems.push(format!("{key} is {address:?}; expected host:port, such as 127.0.0.1:6379"));
                 continue;
             };
             if is_loopback(&host) {
@@ -294,15 +300,18 @@ impl Config {
             }
             match key {
                 "listen.client" if is_open => problems.push(format!(
-                    "listen.client is {address:?}, so other machines could read and write everything; set \
-                     auth.password_file, or listen on 127.0.0.1"
+                    "listen.client is {address:?} without a password, so other machines could read and write all \
+                     data; set auth.password_file, or listen on 127.0.0.1"
                 )),
                 "listen.client" => {}
                 "listen.peer" => warnings.push(format!(
-                    "listen.peer is {address:?}: members are not authenticated, so keep it within a network you trust"
+                    "listen.peer is {address:?}: peer connections are not authenticated, so expose this port only \
+                     to a trusted network"
                 )),
                 _ if !self.sections.admin.enabled => {}
-                _ => warnings.push(format!("listen.admin is {address:?}: anybody there can read health and metrics")),
+                _ => warnings.push(format!(
+                    "listen.admin is {address:?}: anyone who can reach it can read health checks and metrics"
+                )),
             }
         }
         warnings
@@ -310,18 +319,18 @@ impl Config {
 }
 
 impl Settings {
-    /// Where everything durable lies.
+    /// Returns the directory that holds all durable state.
     pub fn data_dir(&self) -> &Path {
         Path::new(&self.sections.node.data_dir)
     }
 
-    /// The cluster as clients are told of it.
+    /// Returns the cluster view that is advertised to clients.
     pub fn view(&self) -> ClusterView {
         let Self { me, founding, members, sections, .. } = self;
         ClusterView::new(sections.cluster.name.clone(), *me, founding.clone(), members.clone())
     }
 
-    /// What the sessions of this node share.
+    /// Builds the state shared by all client sessions of this node.
     pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
         let announce_cluster = self.sections.redis.announce == "cluster";
         Endpoint {
@@ -352,15 +361,16 @@ fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Ke
     let KeyspaceEntry { prefix, mode, .. } = entry;
     let place = format!("[[keyspace]] {prefix:?}");
     let names = || Mode::ALL.iter().map(|mode| mode.rules().name).collect::<Vec<_>>().join(", ");
-    let mode = Mode::from_name(mode).ok_or_else(|| format!("{place}: mode is {mode:?}; it takes {}", names()))?;
+    let mode =
+        Mode::from_name(mode).ok_or_else(|| format!("{place}: mode is {mode:?}; expected one of {}", names()))?;
     let Rules { name, levels, .. } = mode.rules();
     let of_regions = entry.regions.values().fold(0u8, |sum, copies| sum.saturating_add(*copies));
     let n = entry.n.unwrap_or(if of_regions > 0 { of_regions } else { rf });
     if n == 0 || n > rf {
-        return Err(format!("{place}: n is {n}; it lies between 1 and cluster.rf, {rf}"));
+        return Err(format!("{place}: n is {n}; it must be between 1 and cluster.rf ({rf})"));
     }
     if !entry.regions.is_empty() && of_regions != n {
-        return Err(format!("{place}: regions have {of_regions} copies in all, and n is {n}; leave n out"));
+        return Err(format!("{place}: regions add up to {of_regions} replicas, but n is {n}; remove n"));
     }
     for (region, &copies) in &entry.regions {
         let named = |member: &&MemberEntry| match member.region.as_str() {
@@ -369,63 +379,70 @@ fn keyspace(entry: &KeyspaceEntry, rf: u8, members: &[MemberEntry]) -> Result<Ke
         };
         let there = members.iter().filter(named).count();
         if copies == 0 || usize::from(copies) > there {
-            return Err(format!("{place}: {copies} copies in region {region:?}, which has {there} members"));
+            return Err(format!(
+                "{place}: cannot place {copies} replicas in region {region:?}, which has {there} members; use \
+                 between 1 and that number"
+            ));
         }
     }
     let level = match entry.level.as_deref() {
         None => None,
         Some(_) if levels == Levels::Majority => {
-            return Err(format!("{place}: a {name} always waits for a majority of all its homes; leave level out"));
+            return Err(format!("{place}: mode {name} always waits for a majority of all replicas; remove level"));
         }
         Some(level) => Some(Regional::ALL.into_iter().find(|regional| regional.name() == level).ok_or_else(|| {
             let known = Regional::ALL.map(Regional::name).join(", ");
-            format!("{place}: level is {level:?}; it takes {known}, and r and w numbers of homes")
+            format!("{place}: level is {level:?}; expected one of {known} (use r and w for replica counts)")
         })?),
     };
     if level.is_some() && (entry.r.is_some() || entry.w.is_some()) {
-        return Err(format!("{place}: level stands in place of r and w; leave these out"));
+        return Err(format!("{place}: level replaces r and w; remove them"));
     }
     let majority = n / 2 + 1;
     for (key, value) in [("r", entry.r), ("w", entry.w)] {
         let Some(value) = value else { continue };
         if levels == Levels::Majority && value != majority {
-            return Err(format!("{place}: a {name} always waits for a majority, {majority} of {n}; leave {key} out"));
+            return Err(format!("{place}: mode {name} always waits for a majority ({majority} of {n}); remove {key}"));
         }
         if value == 0 || value > n {
-            return Err(format!("{place}: {key} is {value}; it lies between 1 and n, {n}"));
+            return Err(format!("{place}: {key} is {value}; it must be between 1 and n ({n})"));
         }
     }
     if prefix.len() >= Key::BYTES_MAX {
-        return Err(format!("[[keyspace]]: a prefix has {} bytes; no key is so long", prefix.len()));
+        return Err(format!(
+            "[[keyspace]]: a prefix of {} bytes is too long; it must be shorter than the maximum key length",
+            prefix.len()
+        ));
     }
     let prefix = Bytes::copy_from_slice(prefix.as_bytes());
     let sloppy = entry.sloppy.unwrap_or_default();
     if sloppy && levels == Levels::Majority {
-        return Err(format!("{place}: nobody may stand in for homes of a {name}; leave sloppy out"));
+        return Err(format!("{place}: mode {name} does not support sloppy quorums; remove sloppy"));
     }
     let counts = [n, entry.r.unwrap_or(majority), entry.w.unwrap_or(majority)];
     Ok(Keyspace { sloppy, regions: entry.regions.clone(), level, ..Keyspace::new(prefix, mode, counts) })
 }
 
-/// What the core still found, in the words of the file; `None` when it has been said already.
+/// Rephrases an error from the core in terms of the configuration file. Returns `None` if it has already been reported.
 fn founding_problem(error: &ConfigError) -> Option<String> {
     match error {
         ConfigError::Repeated { field: "keyspace prefix" } => {
-            Some("two [[keyspace]] have the same prefix; a key belongs to one".to_owned())
+            Some("two [[keyspace]] entries have the same prefix; prefixes must be unique".to_owned())
         }
         ConfigError::Repeated { field: "member id" } => None,
         ConfigError::Repeated { .. } | ConfigError::OutOfRange { .. } => Some(error.to_string()),
     }
 }
 
-/// Names and paths that look right and are not.
+/// Checks the cluster name and the paths for mistakes that are easy to overlook.
 fn check_names(sections: &Sections, problems: &mut Vec<String>) {
     let name = &sections.cluster.name;
     // Release 303aaef accepted any name, and an existing cluster cannot change it: its id is a hash of the name.
     let is_new = !Path::new(&sections.node.data_dir).join("log").is_dir();
     if is_new && (name.len() > NAME_BYTES_MAX || name.trim() != name || name.chars().any(char::is_control)) {
         problems.push(format!(
-            "cluster.name is {name:?}; it takes at most {NAME_BYTES_MAX} bytes, no control characters, no space at its ends"
+            "cluster.name is {name:?}; it must have at most {NAME_BYTES_MAX} bytes, no control characters and no \
+             leading or trailing spaces"
         ));
     }
     let (data_dir, auth) = (&sections.node.data_dir, &sections.auth);
@@ -437,18 +454,18 @@ fn check_names(sections: &Sections, problems: &mut Vec<String>) {
         ("record.node", &sections.record.node),
     ] {
         if path.starts_with('~') {
-            problems.push(format!("{key} is {path:?}; only a shell knows what ~ means: write the whole path"));
+            problems.push(format!("{key} is {path:?}; ~ is not expanded, so write the full path"));
         }
     }
     if Path::new(data_dir).exists() && !Path::new(data_dir).is_dir() {
-        problems.push(format!("node.data_dir is {data_dir:?}, which is no directory"));
+        problems.push(format!("node.data_dir is {data_dir:?}, which is not a directory"));
     }
 }
 
-/// The longest name of a cluster.
+/// Maximum length of a cluster name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// What the file of that key holds; nothing where none is named.
+/// Reads the secret from `path`, the value of `key`. Returns `None` if `path` is empty.
 fn read_secret(key: &str, path: &str) -> Result<Option<Secret>, String> {
     if path.is_empty() {
         return Ok(None);
@@ -459,7 +476,7 @@ fn read_secret(key: &str, path: &str) -> Result<Option<Secret>, String> {
         use std::os::unix::fs::PermissionsExt;
         let mode = std::fs::metadata(path).map_err(failed)?.permissions().mode();
         if mode & 0o007 != 0 {
-            return Err(format!("{key} {path} is open to every user of this machine; chmod 600 it"));
+            return Err(format!("{key} {path} is accessible to all users of this machine; run chmod 600 on it"));
         }
     }
     let text = std::fs::read(path).map_err(failed)?;

@@ -1,5 +1,7 @@
-//! Every key there is: its meaning, its type, its default and what it may be. The only list; reading, printing, checking
-//! and the environment follow from it. A new key is a row here, and whoever reads it from [`Sections`].
+//! The table of configuration keys: description, type, default and allowed values.
+//!
+//! Parsing, printing, validation and environment variables are all generated from this table. To add a key, add a row
+//! here and read it from [`Sections`].
 
 use super::value::{Allowed, Filled, Setting, Share, Size, Span};
 use quorate_core::types::config::Config as NodeConfig;
@@ -23,16 +25,17 @@ macro_rules! sections {
             }
         )+
 
-        /// All settings that stand once.
+        /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct Sections { $( $(#[$section_doc])* pub $section: $Section ),+ }
 
         impl Sections {
-            /// Every key as `(section, key, meaning)`, in the order of the reference page.
+            /// Every key as `(section, key, description)`, in the order of the reference page.
             pub const KEYS: &'static [(&'static str, &'static str, &'static str)] =
                 &[$($((stringify!($section), stringify!($key), concat!($($doc),+).trim_ascii_start())),+),+];
 
-            /// Sets one key; `Err` tells what its value should look like, `None` that there is no such key.
+            /// Sets one key. Returns `None` if the key is unknown, and `Err` with the expected format if the value does
+            /// not parse.
             pub(super) fn set(&mut self, section: &str, key: &str, raw: &Raw<'_>) -> Option<Result<(), &'static str>> {
                 match (section, key) {
                     $($(
@@ -44,7 +47,7 @@ macro_rules! sections {
                 }
             }
 
-            /// Says of each value that may not be what would be right.
+            /// Adds a problem for each disallowed value, stating what is allowed.
             pub(super) fn check(&self, problems: &mut Vec<String>) {
                 $($($(
                     let problem = Allowed::<$type>::problem(&$allowed, &self.$section.$key);
@@ -54,7 +57,7 @@ macro_rules! sections {
                 )?)+)+
             }
 
-            /// The value of one key as the file would say it.
+            /// Returns the value of a key in TOML syntax.
             pub fn show(&self, section: &str, key: &str) -> Option<String> {
                 match (section, key) {
                     $($( (stringify!($section), stringify!($key)) => Some(self.$section.$key.show()), )+)+
@@ -65,11 +68,11 @@ macro_rules! sections {
     };
 }
 
-/// A value as it came.
+/// An unparsed value.
 pub(super) enum Raw<'a> {
-    /// From the file.
+    /// From the configuration file.
     Toml(&'a toml::Value),
-    /// From a flag or the environment.
+    /// From a flag or an environment variable.
     Text(&'a str),
 }
 
@@ -82,178 +85,189 @@ fn assign<T: Setting>(place: &mut T, raw: &Raw<'_>) -> Result<(), &'static str> 
     Ok(())
 }
 
-/// How long anything may be waited for.
+/// Allowed range of most timeouts.
 const PATIENCE: std::ops::RangeInclusive<Span> = Span::millis(1)..=Span::millis(60_000);
 
 sections! {
-    /// `[node]`: which member this is.
+    /// `[node]`: identity and location of this node.
     node: NodeSection {
-        /// Name or number of the `[[member]]` that this process is. May be left out when there is one member.
+        /// Name or id of this node's `[[member]]` entry. Optional if there is only one member.
         id: String = String::new();
-        /// Where everything durable of this node lies. A relative path in a file begins at that file's folder.
-        data_dir: String = "./data".to_owned(), Filled("name a directory");
-        /// Where a node stands that joins by cluster.seeds; whoever has a [[member]] says it there.
+        /// Directory for all durable state of this node. A relative path in a configuration file is relative to that
+        /// file's directory.
+        data_dir: String = "./data".to_owned(), Filled("set it to a directory");
+        /// Region of a node that joins through cluster.seeds. A node with a [[member]] entry sets its region there.
         region: String = String::new();
-        /// The same, within a region.
+        /// Zone, within its region, of a node that joins through cluster.seeds.
         zone: String = String::new();
-        /// The same, within a zone.
+        /// Rack, within its zone, of a node that joins through cluster.seeds.
         rack: String = String::new();
     }
-    /// `[listen]`: addresses of this node. What others are told stands in `[[member]]`.
+    /// `[listen]`: the addresses this node listens on. The advertised addresses are set in `[[member]]`.
     listen: ListenSection {
-        /// For clients that speak the Redis protocol.
+        /// Address for client connections (Redis protocol).
         client: String = "127.0.0.1:6379".to_owned();
-        /// For the other members.
+        /// Address for connections from other members.
         peer: String = "127.0.0.1:7400".to_owned();
-        /// For health checks, metrics and the status of the cluster over HTTP.
+        /// HTTP address for health checks, metrics and cluster status.
         admin: String = "127.0.0.1:7401".to_owned();
     }
-    /// `[cluster]`: what all members must agree on.
+    /// `[cluster]`: settings on which all members must agree.
     cluster: ClusterSection {
-        /// The cluster's name. Members of clusters with different names never talk to each other.
-        name: String = "quorate".to_owned(), Filled("give the cluster a name of its own");
-        /// A file that holds a secret of all members, readable by its owner only. It seals what clients pass back as CTX;
-        /// without it the cluster's name does, which anybody may know.
+        /// Name of the cluster. Nodes with different cluster names never communicate.
+        name: String = "quorate".to_owned(), Filled("set it to a unique name for this cluster");
+        /// File with a secret shared by all members, readable only by its owner. The secret authenticates the CTX
+        /// tokens that clients pass back. Without it the cluster name is used, which is not secret.
         secret_file: String = String::new();
-        /// How many parts the slot space is cut into: a power of two from 16 to 16,384. Cannot be changed later.
+        /// Number of partitions that the hash slots are divided into: a power of two from 16 to 16,384. Cannot be
+        /// changed later.
         partitions: u16 = 256;
-        /// Copies of each partition, at most 15. The default of 3 becomes the number of members when there are fewer.
+        /// Replication factor: replicas per partition, at most 15. The default of 3 is lowered to the number of members
+        /// if there are fewer.
         rf: u8 = 3;
-        /// How many members vote on changes of the cluster, if there are as many: 1, 3, 5, 7 or 9; the same on all members. Five can
-        /// lose two, seven three. Can be changed: voters come and go by the number of whoever leads.
+        /// Number of Raft voters for cluster configuration changes, if there are that many members: 1, 3, 5, 7 or 9.
+        /// Set the same value on all members. Five voters tolerate two failures, seven tolerate three. Can be changed:
+        /// the leader adds or removes voters to match its own value.
         voters: u8 = 5, [1, 3, 5, 7, 9];
-        /// Whether an empty data directory founds this member. Only for the first start of a new cluster: a member that
-        /// lost its disk must not be founded again.
+        /// Whether to initialize an empty data directory as a member of a new cluster. Use it only for the first start
+        /// of a new cluster: a member that lost its disk must not be bootstrapped again.
         bootstrap: bool = false;
-        /// Peer addresses of some members, separated by commas: where a node that has no [[member]] asks who is in the cluster,
-        /// until it is a member itself. One that answers is enough.
+        /// Comma-separated peer addresses of existing members. A node without [[member]] entries fetches the member
+        /// list from them until it has joined. One reachable seed is enough.
         seeds: String = String::new();
-        /// A member that has lost its disk, and runs again on an empty one, gets its place back by itself once what it was could not be
-        /// reached for so long; the same on all members. 0s means never: then its operator says so, `quorate cluster replace`. At most
-        /// 30 days.
+        /// A member that lost its disk and restarts on an empty one is readmitted automatically once its previous
+        /// incarnation has been unreachable for this long. Set the same value on all members. 0s disables this, so that
+        /// an operator must run `quorate cluster replace`. At most 30 days.
         replace_after: Span = Span::millis(0), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
     }
-    /// `[timeouts]`: patience.
+    /// `[timeouts]`: timeouts and intervals.
     timeouts: TimeoutsSection {
-        /// How long a request may take that names no time of its own; 1 ms to 60 s. Longer than a busy machine or disk
-        /// stands still, shorter than most clients wait.
+        /// Timeout of a request that does not set its own; 1 ms to 60 s. It should be longer than a stall of a busy
+        /// machine or disk, and shorter than most client timeouts.
         request: Span = Span::millis(2_000), PATIENCE;
-        /// How long a coordinator waits for a home before it asks again; 1 ms to 60 s.
+        /// How long a coordinator waits for a replica before resending; 1 ms to 60 s.
         replica: Span = Span::millis(250), PATIENCE;
-        /// How long a connection to a peer may take to be made; 1 ms to 60 s.
+        /// Timeout for connecting to a peer; 1 ms to 60 s.
         connect: Span = Span::millis(500), PATIENCE;
-        /// How far a peer's clock may run ahead of ours before its stamps are refused; 1 ms to 60 s.
+        /// How far a peer's clock may be ahead of this node's before its timestamps are rejected; 1 ms to 60 s.
         clock_drift_max: Span = Span::millis(500), PATIENCE;
-        /// How often this node compares its copies with those of the next member, so that what one lacks is found though nobody
-        /// reads it; 0s means never, at most 1h.
+        /// Anti-entropy interval: how often this node compares its replicas with those of the next member, to repair
+        /// keys that are never read. 0s disables it; at most 1h.
         repair: Span = Span::millis(10_000), Span::millis(0)..=Span::millis(3_600_000);
-        /// How long a voter waits at least for the leader of the configuration log before it stands for election; 50 ms to 60 s,
-        /// and ten times what a message and a write to the disk take.
+        /// Minimum Raft election timeout: how long a voter waits for the leader before starting an election; 50 ms to
+        /// 60 s. It should be at least ten times the latency of a message plus a disk write.
         election: Span = Span::millis(300), Span::millis(50)..=Span::millis(60_000);
-        /// For how long a member of a chain answers reads alone after it has asked for that; as long others wait before they go on
-        /// without it. 0 to 60 s; with 0 it asks all other members for each read, and no clock has to be trusted. Leases are used
-        /// only among members with equal values of this key and of timeouts.election.
+        /// Read lease duration: how long a chain member may serve reads locally after requesting a lease, and how long
+        /// the others wait before continuing without that member; 0 to 60 s. With 0, every read consults all other
+        /// chain members and does not depend on clocks. Leases are used only between members with equal values of this
+        /// key and of timeouts.election.
         lease: Span = Span::millis(250), Span::millis(0)..=Span::millis(60_000);
-        /// How often this node asks another one whether it is there; 0s means never, at most 60s.
+        /// Failure detector interval: how often this node probes another member. 0s disables probing; at most 60s.
         probe: Span = Span::millis(1_000), Span::millis(0)..=Span::millis(60_000);
-        /// How long a client connection may be silent; 0s means for ever.
+        /// How long a client connection may be idle; 0s means no limit.
         idle_client: Span = Span::millis(0);
-        /// How long a stopping node waits for the requests under way; 1 ms to 60 s.
+        /// How long a node waits for in-flight requests when it shuts down; 1 ms to 60 s.
         drain: Span = Span::millis(10_000), PATIENCE;
     }
-    /// `[storage]`: how records are kept.
+    /// `[storage]`: the storage engine.
     storage: StorageSection {
-        /// `lsm`: on disk, durable before it is acknowledged. `memory`: nothing survives the process; for tests.
+        /// `lsm`: on disk; a write is durable before it is acknowledged. `memory`: all data is lost when the process
+        /// exits; for tests.
         engine: String = "lsm".to_owned(), ["lsm", "memory"];
-        /// When the log is synced. `always`: before anything is acknowledged; there is nothing else yet.
+        /// When the write-ahead log is synced. The only value so far is `always`: before any write is acknowledged.
         wal_sync: String = "always".to_owned(), ["always"];
-        /// The log never grows beyond this; 192 MiB to 64 GiB.
+        /// Maximum size of the write-ahead log; 192 MiB to 64 GiB.
         log_bytes_max: Size = Size(1 << 30), Size(192 << 20)..=Size(64 << 30);
-        /// Records that may gather in memory before they are written to the tree; 1 MiB to 4 GiB.
+        /// Size of the records buffered in memory before they are flushed to the LSM tree; 1 MiB to 4 GiB.
         memtable: Size = Size(64 << 20), Size(1 << 20)..=Size(4 << 30);
-        /// Memory for records that were read or written lately.
+        /// Size of the cache of recently read or written records.
         record_cache: Size = Size(64 << 20);
-        /// Memory for blocks of the tree.
+        /// Size of the LSM tree's block cache.
         block_cache: Size = Size(256 << 20);
-        /// Bits per key of the filters that spare reads of absent keys; 0 to 32.
+        /// Bloom filter bits per key. The filters avoid disk reads for absent keys; 0 to 32.
         bloom_bits: u8 = 10, 0..=32;
-        /// `lz4` or `none`.
+        /// Compression of the LSM tree: `lz4` or `none`.
         compression: String = "lz4".to_owned(), ["lz4", "none"];
-        /// Writes of clients are refused while more of the disk is in use than this, by whomever, and a warning comes 5 %
-        /// before. With `100%` they are refused once something does not fit; 50% to 100%.
+        /// Client writes are rejected while disk usage, including that of other programs, is above this share. A
+        /// warning is raised 5% earlier. With `100%`, writes are rejected only once the disk is full; 50% to 100%.
         disk_full_stop: Share = Share(100), Share(50)..=Share(100);
-        /// The longest value; at most 1 MiB.
+        /// Maximum size of a value; at most 1 MiB.
         max_value: Size = Size(1 << 20), Size(1)..=Size(NodeConfig::VALUE_BYTES_LIMIT as u64);
     }
-    /// `[limits]`: how much clients may ask.
+    /// `[limits]`: resource limits.
     limits: LimitsSection {
-        /// Client connections at once; 1 to 1,000,000.
+        /// Maximum number of concurrent client connections; 1 to 1,000,000.
         max_clients: usize = 10_000, 1..=1_000_000;
-        /// Requests of one connection at work at once; above it its input waits; 1 to 65,536.
+        /// Maximum number of in-flight requests per connection. Above it, the node stops reading from the connection; 1
+        /// to 65,536.
         max_inflight: usize = 1_024, 1..=65_536;
-        /// Keys of one command; 1 to 2,047.
+        /// Maximum number of keys in one command; 1 to 2,047.
         max_batch: usize = 1_000, 1..=2_047;
-        /// Bytes of writes that may wait on this node, for their homes or for its disk; above it new writes are answered
-        /// TRYAGAIN before anything is done; 8 MiB to 64 GiB.
+        /// Maximum bytes of writes waiting on this node for replicas or for its disk. Above it, new writes are rejected
+        /// with TRYAGAIN and have no effect; 8 MiB to 64 GiB.
         waiting: Size = Size(256 << 20), Size(8 << 20)..=Size(64 << 30);
-        /// Bytes that may be kept for members that are away, half of it for one of them at most. One that has missed more is
-        /// compared with the others once it is back, and nobody stands in for it any more; 0 to 64 GiB.
+        /// Maximum bytes of hints stored for unreachable members; one member may use at most half. Above the limit,
+        /// this node no longer acts as a fallback replica for the member, and anti-entropy repairs the member when it
+        /// returns; 0 to 64 GiB.
         hints: Size = Size(1 << 30), Size(0)..=Size(64 << 30);
-        /// For how long it is noted key by key what a member misses. One that is away for longer is compared with the others once
-        /// it is back; 0 to 30 days.
+        /// How long hints are recorded for an unreachable member. A member that is away for longer is repaired by
+        /// anti-entropy when it returns; 0 to 30 days.
         hints_age: Span = Span::millis(3 * 3_600_000), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
-        /// How much of its time this node gives at most to what others bring it, when it has lost its disk or was away: with a larger
-        /// share it is whole sooner, and clients wait longer meanwhile; `1%` to `100%`.
+        /// Maximum share of its time that this node spends on data streamed to it after a disk loss or an outage. With
+        /// a larger share it is in sync sooner, but client latency is higher meanwhile; `1%` to `100%`.
         refill: Share = Share(25), Share(1)..=Share(100);
-        /// Bytes that the requests of all clients may occupy, and the answers that they have not taken. Beyond it whoever does not
-        /// take his answers is given no more; 16 MiB to 64 GiB.
+        /// Maximum total bytes of buffered client requests and unread replies. Above it, clients that do not read their
+        /// replies get no further ones; 16 MiB to 64 GiB.
         client_buffers: Size = Size(512 << 20), Size(16 << 20)..=Size(64 << 30);
-        /// Bytes that may wait for one peer before messages to it are dropped; 1 MiB to 4 GiB.
+        /// Maximum bytes queued for one peer before messages to it are dropped; 1 MiB to 4 GiB.
         peer_buffer: Size = Size(64 << 20), Size(1 << 20)..=Size(4 << 30);
     }
-    /// `[auth]`: who may ask.
+    /// `[auth]`: authentication.
     auth: AuthSection {
-        /// A file that holds the password of clients, readable by its owner only. Needed where clients come from
-        /// other machines.
+        /// File with the client password, readable only by its owner. Required if clients connect from other machines.
         password_file: String = String::new();
-        /// A file that holds what browsers and tools on other machines must present to see the status page of this node;
-        /// without it only this machine sees it. Health checks and metrics are for everybody who reaches `listen.admin`.
+        /// File with the token that browsers and tools on other machines must present to see this node's status page.
+        /// Without it, the page is available only locally. Health checks and metrics are open to anyone who can reach
+        /// `listen.admin`.
         admin_token_file: String = String::new();
     }
-    /// `[redis]`: how this node looks to Redis clients.
+    /// `[redis]`: Redis protocol behaviour.
     redis: RedisSection {
-        /// `cluster`: cluster-aware clients find the homes of keys by themselves. `standalone`: they are told of none.
+        /// `cluster`: advertise the topology, so that cluster-aware clients route keys to their replicas. `standalone`:
+        /// do not advertise it.
         announce: String = "cluster".to_owned(), ["cluster", "standalone"];
-        /// What `GET` says of a key with several values, which only a keyspace of siblings has. `newest`: the newest of them.
-        /// `error`: that there are several, so that no client goes on with one of them by mistake. `lww`: the newest, and whoever
-        /// has read it replaces all of them when he writes, those too that he was not shown: for clients that know one value.
+        /// What `GET` returns for a key with concurrent values, which only keyspaces in siblings mode have. `newest`:
+        /// the newest value. `error`: an error, so that no client continues with only one of the values by mistake.
+        /// `lww`: the newest value, and the reading client's write then replaces all siblings, including those it did
+        /// not see; for clients that expect a single value.
         siblings: String = "newest".to_owned(), ["newest", "error", "lww"];
     }
-    /// `[admin]`: the HTTP port.
+    /// `[admin]`: the HTTP endpoint.
     admin: AdminSection {
-        /// Whether anything is served on `listen.admin`.
+        /// Whether to serve HTTP on `listen.admin`.
         enabled: bool = true;
     }
-    /// `[record]`: a node's life as a file, for `quorate replay`.
+    /// `[record]`: recording of a node's execution for `quorate replay`.
     record: RecordSection {
-        /// A file for everything that this node is told and does, keys and values included; begun anew with each start. Empty:
-        /// nothing is recorded. Where steps come faster than they can be written the recording ends, and says so.
+        /// File in which to record every input and effect of this node, including keys and values. It is overwritten at
+        /// each start. Empty disables recording. If steps occur faster than they can be written, the recording stops
+        /// and notes why.
         node: String = String::new();
-        /// There the recording ends; 1 MiB to 64 MiB.
+        /// Size at which the recording stops; 1 MiB to 64 MiB.
         max_bytes: Size = Size(64 << 20), Size(1 << 20)..=Size(64 << 20);
     }
-    /// `[log]`: what is told on standard error.
+    /// `[log]`: logging to standard error.
     log: LogSection {
-        /// `error`, `warn`, `info`, `debug` or `trace`.
+        /// Log level: `error`, `warn`, `info`, `debug` or `trace`.
         level: String = "info".to_owned(), ["error", "warn", "info", "debug", "trace"];
-        /// `human`, `json`, or `auto`: human on a terminal, otherwise JSON.
+        /// Log format: `human`, `json`, or `auto` (human on a terminal, otherwise JSON).
         format: String = "auto".to_owned(), ["auto", "human", "json"];
     }
 }
 
 impl Sections {
-    /// The settings that should be equal on all members, with their values. Members that differ in them still work
-    /// together; `quorate cluster status` names the difference.
+    /// Returns the settings that should be equal on all members, with their values. Members that differ in them still
+    /// work together; `quorate cluster status` reports the difference.
     pub(crate) fn shared(&self) -> BTreeMap<String, String> {
         let keys = [
             ("cluster", "replace_after"),
@@ -268,50 +282,52 @@ impl Sections {
     }
 }
 
-/// Keys that a later version will have. Taking them in silence would promise what is not kept.
+/// Keys reserved for a later version, each with an explanation. They are rejected, because accepting them silently
+/// would suggest that they take effect.
 pub(super) const LATER: &[(&str, &str)] = &[
-    ("node.capacity", "members share the data evenly"),
-    ("node.tags", "members have no tags"),
-    ("listen.grpc", "there is no gRPC port"),
-    ("listen.advertise_peer", "write the address that peers use into [[member]] peer"),
-    ("listen.advertise_client", "write the address that clients use into [[member]] client"),
-    ("cluster.partitioner", "slots are those of Redis Cluster"),
-    ("timeouts.heartbeat", "a leader shows itself three times in timeouts.election"),
-    ("gossip.", "timeouts.probe says how often members are asked whether they are there"),
-    ("hints.", "limits.hints and limits.hints_age bound what is kept for members that are away"),
-    ("repair.", "timeouts.repair says how often copies are compared"),
-    ("rebalance.", "partitions move by themselves where members come or leave"),
-    ("storage.max_key", "keys have at most 4096 bytes"),
-    ("storage.compaction", "the tree chooses"),
-    ("limits.max_pipeline", "limits.max_inflight bounds a pipeline"),
+    ("node.capacity", "data is distributed evenly across members"),
+    ("node.tags", "member tags are not supported"),
+    ("listen.grpc", "gRPC is not supported"),
+    ("listen.advertise_peer", "set the advertised peer address in [[member]] peer"),
+    ("listen.advertise_client", "set the advertised client address in [[member]] client"),
+    ("cluster.partitioner", "keys always map to Redis Cluster hash slots"),
+    ("timeouts.heartbeat", "the leader sends three heartbeats per timeouts.election"),
+    ("gossip.", "timeouts.probe sets the failure detector's probe interval"),
+    ("hints.", "limits.hints and limits.hints_age bound hint storage"),
+    ("repair.", "timeouts.repair sets the anti-entropy interval"),
+    ("rebalance.", "partitions move automatically when members join or leave"),
+    ("storage.max_key", "keys are limited to 4096 bytes"),
+    ("storage.compaction", "the storage engine manages compaction itself"),
+    ("limits.max_pipeline", "limits.max_inflight limits pipelining"),
     ("limits.memory", "each buffer has its own limit"),
-    ("limits.shed_after", "requests are refused when too many are at work"),
-    ("tls.", "there is no TLS: keep the ports within a network that you trust"),
-    ("auth.metrics_token_file", "metrics are for everybody who reaches listen.admin"),
+    ("limits.shed_after", "requests are rejected when too many are in flight"),
+    ("tls.", "TLS is not supported, so expose the ports only to a trusted network"),
+    ("auth.metrics_token_file", "metrics are open to anyone who can reach listen.admin"),
     ("redis.enabled", "the Redis protocol is always served"),
     ("redis.redirect", "clients are never redirected"),
-    ("redis.resp3", "clients choose with HELLO"),
-    ("admin.ui", "the status page is served wherever listen.admin is"),
-    ("admin.ui_write", "the status page changes nothing"),
+    ("redis.resp3", "clients select the protocol version with HELLO"),
+    ("admin.ui", "the status page is always served on listen.admin"),
+    ("admin.ui_write", "the status page is read-only"),
     ("admin.debug", "there are no debug endpoints"),
     ("metrics.", "metrics are always served on listen.admin"),
-    ("log.target", "the log goes to standard error"),
-    ("log.slow_request", "slow requests show in the metrics"),
+    ("log.target", "logs always go to standard error"),
+    ("log.slow_request", "slow requests are visible in the metrics"),
     ("log.redact_keys", "keys are never logged"),
-    ("trace.", "there is no tracing export"),
-    ("record.history", "record.node records all that a node is told"),
-    ("member.client_tls", "there is no TLS"),
-    ("keyspace.on_siblings", "redis.siblings says what GET does with several values"),
-    ("keyspace.siblings_warn", "Q.GET META tells how many values a key has"),
-    ("keyspace.siblings_max", "a key keeps at most 64 values that nobody has merged"),
-    ("keyspace.ttl", "each write says how long its value lasts: SET key value EX seconds"),
+    ("trace.", "trace export is not supported"),
+    ("record.history", "record.node records all inputs of a node"),
+    ("member.client_tls", "TLS is not supported"),
+    ("keyspace.on_siblings", "redis.siblings sets how GET handles siblings"),
+    ("keyspace.siblings_warn", "Q.GET META reports the number of siblings of a key"),
+    ("keyspace.siblings_max", "a key keeps at most 64 unmerged siblings"),
+    ("keyspace.ttl", "the TTL is set per write, with SET key value EX seconds"),
     (
         "keyspace.read_mode",
-        "members of chains answer alone while they hold a lease; timeouts.lease = \"0ms\" has them ask all others",
+        "chain members serve reads locally while they hold a lease, and timeouts.lease = \"0ms\" makes them consult \
+         all other members",
     ),
 ];
 
-/// Keys of one `[[member]]`.
+/// Keys allowed in a `[[member]]` entry.
 pub(super) const MEMBER_KEYS: &[&str] = &["id", "name", "peer", "client", "admin", "region", "zone", "rack"];
-/// Keys of one `[[keyspace]]`.
+/// Keys allowed in a `[[keyspace]]` entry.
 pub(super) const KEYSPACE_KEYS: &[&str] = &["prefix", "mode", "n", "r", "w", "sloppy", "regions", "level"];

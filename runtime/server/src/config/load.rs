@@ -1,9 +1,11 @@
-//! From file, environment and flags to one set of values, each with its origin.
+//! Configuration loading: merges the file, environment variables and flags, and records the origin of each value.
 //!
-//! Later wins: default, file, environment (`QUORATE_SECTION_KEY`), flag (`--set section.key=value`). A key that is not
-//! known is a problem, never passed over: a setting that somebody believes in must not be without effect.
+//! Precedence, from lowest to highest: default, file, environment (`QUORATE_SECTION_KEY`), flag
+//! (`--set section.key=value`). Unknown keys are errors, so that a setting the operator relies on is never silently
+//! ignored.
 //!
-//! A relative path in a file begins at that file's folder: the two can be moved together, and started from anywhere.
+//! A relative path in a file is relative to that file's directory, so the file and its data can be moved together and
+//! the node can be started from any working directory.
 
 use super::keys::{KEYSPACE_KEYS, LATER, MEMBER_KEYS, Raw, Sections};
 use super::value::{Setting, nearest};
@@ -11,14 +13,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-/// Where a value comes from.
+/// The source of a configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody said otherwise.
+    /// The built-in default.
     Default,
-    /// The file of this name.
+    /// The configuration file with this name.
     File(String),
-    /// The environment variable of this name.
+    /// The environment variable with this name.
     Environment(String),
     /// A `--set` flag.
     Flag,
@@ -35,7 +37,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// What is wrong with a configuration: one line each, all that were found. Nothing was started.
+/// All errors found in a configuration, one line each. Nothing was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems(pub Vec<String>);
 
@@ -46,50 +48,50 @@ impl fmt::Display for Problems {
 }
 impl std::error::Error for Problems {}
 
-/// One `[[member]]` as it stands in the file.
+/// A `[[member]]` entry as written in the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberEntry {
-    /// Its number; 0 when it is missing.
+    /// The node id; 0 if missing.
     pub id: u32,
-    /// Its name; `n3` for number 3 unless given.
+    /// The name. Defaults to `n` followed by the id, such as `n3`.
     pub name: String,
-    /// Where peers reach it.
+    /// The address advertised to peers.
     pub peer: String,
-    /// Where clients reach it.
+    /// The address advertised to clients.
     pub client: String,
-    /// Where its health can be asked for; for tools.
+    /// The HTTP address at which tools query the member's health.
     pub admin: String,
-    /// Where in the world it is.
+    /// The geographic region.
     pub region: String,
-    /// Failure domain around racks.
+    /// The zone: a failure domain that contains racks.
     pub zone: String,
-    /// Failure domain.
+    /// The rack: the smallest failure domain.
     pub rack: String,
 }
 
-/// One `[[keyspace]]` as it stands in the file.
+/// A `[[keyspace]]` entry as written in the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceEntry {
-    /// Keys that begin with this.
+    /// The key prefix that selects this keyspace.
     pub prefix: String,
-    /// `lww`, `register` or `siblings`.
+    /// `lww`, `register`, `siblings` or `chain`.
     pub mode: String,
-    /// Copies; the cluster's `rf` when left out.
+    /// Number of replicas. Defaults to the cluster's `rf`.
     pub n: Option<u8>,
-    /// Homes that a read waits for; a majority when left out.
+    /// Read quorum size. Defaults to a majority.
     pub r: Option<u8>,
-    /// Homes that a write waits for; a majority when left out.
+    /// Write quorum size. Defaults to a majority.
     pub w: Option<u8>,
-    /// Whether others stand in for homes that cannot be reached; no when left out.
+    /// Whether to use sloppy quorums, in which fallback replicas substitute for unreachable ones. Off by default.
     pub sloppy: Option<bool>,
-    /// Copies in each region; spread over all when left out.
+    /// Number of replicas in each region. By default, replicas are spread across all regions.
     pub regions: BTreeMap<String, u8>,
-    /// A level by regions, in place of `r` and `w`.
+    /// A region-aware consistency level, used instead of `r` and `w`.
     pub level: Option<String>,
 }
 
 impl KeyspaceEntry {
-    /// The keyspaces of a new cluster whose file names none: those that `quorate demo` shows.
+    /// Returns the keyspaces of a new cluster whose file lists none. `quorate demo` uses the same ones.
     pub fn defaults() -> [Self; 4] {
         let entry =
             |prefix: &str, mode: &str| Self { prefix: prefix.to_owned(), mode: mode.to_owned(), ..Self::default() };
@@ -97,19 +99,19 @@ impl KeyspaceEntry {
     }
 }
 
-/// All values, with their origins. [`Config::check`] makes them fit to run.
+/// All configuration values with their origins, before validation by [`Config::check`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// Settings that stand once.
+    /// The single-valued settings.
     pub sections: Sections,
-    /// The members, in the order of the file.
+    /// The members, in file order.
     pub members: Vec<MemberEntry>,
-    /// The keyspaces, in the order of the file.
+    /// The keyspaces, in file order.
     pub keyspaces: Vec<KeyspaceEntry>,
-    /// What is no error and yet not what somebody meant.
+    /// Warnings about settings that are valid but probably unintended.
     pub(super) doubts: Vec<String>,
     pub(super) origins: BTreeMap<(String, String), Origin>,
-    /// `node.data_dir` as the file has it, if it was resolved from the file's folder.
+    /// `node.data_dir` as written in the file, if it was resolved against the file's directory.
     unanchored_data_dir: Option<String>,
 }
 
@@ -117,7 +119,7 @@ impl Config {
     /// Merges a file (its name and text), environment variables and the arguments of `--set`.
     ///
     /// # Errors
-    /// [`Problems`]: everything that is no key, or no value of its key.
+    /// Returns [`Problems`] with every unknown key and every value that does not parse.
     pub fn load(
         file: Option<(&str, &str)>,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -140,12 +142,12 @@ impl Config {
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
 
-    /// Where the value of a key comes from.
+    /// Returns the source of a key's value.
     pub fn origin(&self, section: &str, key: &str) -> &Origin {
         self.origins.get(&(section.to_owned(), key.to_owned())).unwrap_or(&Origin::Default)
     }
 
-    /// The same configuration with absolute paths, which mean the same in a file in any folder.
+    /// Makes all paths absolute, so that the configuration can be written to a file in any directory.
     #[must_use]
     pub fn with_absolute_paths(mut self) -> Self {
         for (_, _, path) in paths(&mut self.sections) {
@@ -160,8 +162,8 @@ impl Config {
         self
     }
 
-    /// What `node.data_dir` meant to release 303aaef, if that was a path relative to the working directory and is now
-    /// relative to the file's folder.
+    /// Returns `node.data_dir` as written, if it was resolved against the file's directory. Release 303aaef resolved it
+    /// against the working directory instead.
     pub(crate) fn unanchored_data_dir(&self) -> Option<&str> {
         self.unanchored_data_dir.as_deref().filter(|_| matches!(self.origin("node", "data_dir"), Origin::File(_)))
     }
@@ -183,7 +185,7 @@ impl Config {
                     self.keyspaces = entries.map(|(at, entry)| keyspace(name, at, entry, problems)).collect();
                 }
                 ("member" | "keyspace", _) => {
-                    problems.push(format!("{name}: write [[{section}]] with double brackets, once for each"));
+                    problems.push(format!("{name}: write each entry as [[{section}]], with double brackets"));
                 }
                 (section, toml::Value::Table(keys)) if is_section(section) => {
                     for (key, value) in keys {
@@ -192,7 +194,8 @@ impl Config {
                     }
                 }
                 (section, _) if is_section(section) => {
-                    problems.push(format!("{name}: {section} is a section: write [{section}] on a line of its own"));
+                    problems
+                        .push(format!("{name}: {section} is a section, not a key; write [{section}] on its own line"));
                 }
                 (section, _) => problems.push(format!("{name}: {}", unknown_section(section))),
             }
@@ -200,7 +203,7 @@ impl Config {
         self.anchor_paths(name);
     }
 
-    /// Lets the relative paths of a file begin at its folder.
+    /// Resolves the file's relative paths against the file's directory.
     fn anchor_paths(&mut self, file: &str) {
         let Some(folder) = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty()) else { return };
         for (section, key, path) in paths(&mut self.sections) {
@@ -228,14 +231,14 @@ impl Config {
     fn take_variable(&mut self, name: &str, value: &str, problems: &mut Vec<String>) {
         let Some(path) = name.strip_prefix("QUORATE_") else { return };
         let path = path.to_ascii_lowercase();
-        // Variables of other commands share the prefix, so only a known section makes it ours.
+        // Other commands use the same prefix, so a variable is treated as a key only if it names a known section.
         let Some((section, key)) = path.split_once('_').filter(|(section, _)| is_section(section)) else {
             if !OTHERS.iter().any(|other| path == *other || path.starts_with(&format!("{other}_"))) {
                 let hint =
                     Sections::KEYS.iter().map(|(section, key, _)| format!("{section}_{key}")).collect::<Vec<_>>();
                 let near = nearest(&path, hint.iter().map(String::as_str)).map(str::to_ascii_uppercase);
                 let near = near.map(|near| format!("; did you mean QUORATE_{near}?")).unwrap_or_default();
-                self.doubts.push(format!("${name} names no key and has no effect{near}"));
+                self.doubts.push(format!("${name} does not match any configuration key and is ignored{near}"));
             }
             return;
         };
@@ -245,27 +248,27 @@ impl Config {
 
     fn take_flag(&mut self, flag: &str, problems: &mut Vec<String>) {
         let Some((path, value)) = flag.split_once('=') else {
-            return problems.push(format!("--set {flag}: write section.key=value"));
+            return problems.push(format!("--set {flag}: expected section.key=value"));
         };
         let Some((section, key)) = path.split_once('.') else {
-            return problems.push(format!("--set {flag}: write section.key=value"));
+            return problems.push(format!("--set {flag}: expected section.key=value"));
         };
         let problem = match section {
-            "member" | "keyspace" => Some(format!("[[{section}]] can be set in the file only")),
+            "member" | "keyspace" => Some(format!("[[{section}]] can be set only in the configuration file")),
             section if !is_section(section) => Some(unknown_section(section)),
             section => self.assign(section, key, &Raw::Text(value), Origin::Flag),
         };
         problems.extend(problem.map(|problem| format!("--set {path}: {problem}")));
     }
 
-    /// Sets one key; returns what is wrong with it.
+    /// Sets one key. Returns an error message if the key is unknown or the value does not parse.
     fn assign(&mut self, section: &str, key: &str, raw: &Raw<'_>, origin: Origin) -> Option<String> {
         match self.sections.set(section, key, raw) {
             Some(Ok(())) => {
                 self.origins.insert((section.to_owned(), key.to_owned()), origin);
                 None
             }
-            Some(Err(looks)) => Some(format!("{section}.{key} takes {looks}")),
+            Some(Err(looks)) => Some(format!("invalid value for {section}.{key}; expected {looks}")),
             None => {
                 let known = Sections::KEYS.iter().filter(|(of, ..)| *of == section).map(|(_, key, _)| *key);
                 Some(unknown_key(section, key, known))
@@ -274,7 +277,7 @@ impl Config {
     }
 }
 
-/// Variables of other commands and of our tests, by how they go on behind `QUORATE_`.
+/// Environment variables used by other commands and by the tests, identified by the word after `QUORATE_`.
 const OTHERS: [&str; 10] =
     ["seed", "seeds", "shards", "commit", "test", "checker", "core", "snapshot", "determinism", "write"];
 
@@ -284,16 +287,16 @@ fn is_section(name: &str) -> bool {
 
 fn unknown_section(section: &str) -> String {
     if let Some(reason) = later(section, "") {
-        return format!("[{section}] is not in this version: {reason}; remove it");
+        return format!("[{section}] is not supported in this version: {reason}; remove it");
     }
     let known = Sections::KEYS.iter().map(|(section, ..)| *section).chain(["member", "keyspace"]);
     match nearest(section, known) {
-        Some(near) => format!("[{section}] is no section; did you mean [{near}]?"),
-        None => format!("[{section}] is no section"),
+        Some(near) => format!("unknown section [{section}]; did you mean [{near}]?"),
+        None => format!("unknown section [{section}]"),
     }
 }
 
-/// The settings that are paths, with their sections and keys.
+/// Returns the settings that hold paths, each with its section and key.
 fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 5] {
     let Sections { node, auth, cluster, record, .. } = sections;
     [
@@ -306,29 +309,29 @@ fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String);
 }
 
 fn is_relative_path(path: &str) -> bool {
-    // What is empty or begins with `~` is no path, and is told so as it was written.
+    // Leave empty paths and those starting with `~` unchanged, so that validation reports them as written.
     !path.is_empty() && !path.starts_with('~') && Path::new(path).is_relative()
 }
 
 fn unknown_key<'a>(section: &str, key: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     if let Some(reason) = later(section, key) {
-        return format!("{section}.{key} is not in this version: {reason}; remove it");
+        return format!("{section}.{key} is not supported in this version: {reason}; remove it");
     }
     match nearest(key, known) {
-        Some(near) => format!("{section}.{key} is no key; did you mean {section}.{near}?"),
-        None => format!("{section}.{key} is no key"),
+        Some(near) => format!("unknown key {section}.{key}; did you mean {section}.{near}?"),
+        None => format!("unknown key {section}.{key}"),
     }
 }
 
-/// Why a key of a later version is not taken, and what to do.
+/// Returns the explanation for rejecting a key that is reserved for a later version.
 fn later(section: &str, key: &str) -> Option<&'static str> {
     let path = format!("{section}.{key}");
     LATER.iter().find(|(later, _)| *later == path).map(|(_, reason)| *reason)
 }
 
-/// One entry of an array of tables.
+/// Parser for one entry of a TOML array of tables.
 struct Entry<'a> {
-    /// File, kind and place, for messages.
+    /// File name, entry kind and position, used as the prefix of error messages.
     place: String,
     kind: &'static str,
     table: &'a toml::Table,
@@ -339,7 +342,7 @@ impl Entry<'_> {
     fn get<T: Setting>(&mut self, key: &str) -> Option<T> {
         let value = T::from_toml(self.table.get(key)?);
         if value.is_none() {
-            self.problems.push(format!("{}: {}.{key} takes {}", self.place, self.kind, T::LOOKS));
+            self.problems.push(format!("{}: invalid value for {}.{key}; expected {}", self.place, self.kind, T::LOOKS));
         }
         value
     }
@@ -355,7 +358,7 @@ impl Entry<'_> {
 fn member(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> MemberEntry {
     let place = format!("{file}: [[member]] {}", at + 1);
     let Some(table) = entry.as_table() else {
-        problems.push(format!("{place} is no table"));
+        problems.push(format!("{place} is not a table"));
         return MemberEntry::default();
     };
     let mut entry = Entry { place, kind: "member", table, problems };
@@ -370,7 +373,7 @@ fn member(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>
 fn keyspace(file: &str, at: usize, entry: &toml::Value, problems: &mut Vec<String>) -> KeyspaceEntry {
     let place = format!("{file}: [[keyspace]] {}", at + 1);
     let Some(table) = entry.as_table() else {
-        problems.push(format!("{place} is no table"));
+        problems.push(format!("{place} is not a table"));
         return KeyspaceEntry::default();
     };
     let mut entry = Entry { place, kind: "keyspace", table, problems };

@@ -1,13 +1,13 @@
-//! What an operator decides about one node: `quorate.toml`, environment and flags, checked.
+//! Node configuration: loads and validates `quorate.toml`, environment variables and flags.
 //!
 //! ```text
-//! file, environment, flags -> load (values with origins) -> check (what a node runs on)
+//! file, environment, flags -> load (values with origins) -> check (validated settings)
 //! ```
 //!
-//! [`Config::load`] knows single keys and refuses those it does not know. [`Config::check`] knows what ties them
-//! together. Both report everything that is wrong at once, each line with the key and what would be right. The keys stand
-//! in one table (`keys.rs`), from which the printed and the example file follow. `new.rs` writes the files that a cluster
-//! begins with.
+//! [`Config::load`] parses individual keys and rejects unknown ones. [`Config::check`] validates the constraints
+//! between keys. Both report all problems at once, one per line, each with the key and the expected value. All keys are
+//! defined in one table (`keys.rs`), from which the printed configuration and the example file are generated. `new.rs`
+//! generates the files for a new cluster.
 
 mod addresses;
 mod check;

@@ -1,4 +1,4 @@
-//! The files that a cluster begins with: one a member, each complete and each with the reasons of its lines.
+//! Generates the configuration files for a new cluster: one complete, commented file per member.
 
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
@@ -6,21 +6,21 @@ use super::print::{KEYSPACES, print_keyspace};
 use std::fmt::Write;
 use std::net::IpAddr;
 
-/// Where the files look for what clients must know.
+/// Name of the client password file that the generated files refer to.
 pub const PASSWORD_FILE: &str = "clients.password";
-/// Where they look for what opens the status page to other machines.
+/// Name of the file with the token that gives other machines access to the status page.
 pub const TOKEN_FILE: &str = "admin.token";
-/// Where they look for what members share.
+/// Name of the file with the secret shared by all members.
 pub const SECRET_FILE: &str = "cluster.secret";
 
-/// Ports of a member for clients, peers and health checks.
+/// Default client, peer and admin ports.
 const PORTS: [u16; 3] = [6379, 7400, 7401];
-/// A further member on the same host has ports that lie so much higher.
+/// Port offset for each additional member on the same host.
 const PORT_STEP: u16 = 10;
-/// Copies of each key, where there are so many members.
+/// Replication factor, if there are at least this many members.
 const COPIES: usize = 3;
 
-/// A cluster that is about to be founded.
+/// The description of a cluster that has not been bootstrapped yet.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     name: String,
@@ -30,16 +30,16 @@ pub struct NewCluster {
 #[derive(Clone, Debug)]
 struct Member {
     name: String,
-    /// An address, or a name for one.
+    /// An IP address or a host name.
     host: String,
     ports: [u16; 3],
 }
 
 impl NewCluster {
-    /// A cluster of these members, each with its name and the host where the others reach it.
+    /// Describes a cluster of `members`, each given as its name and the host at which the others reach it.
     ///
     /// # Errors
-    /// [`Problems`]: what no configuration may say, such as a name that stands there twice.
+    /// Returns [`Problems`] if the configuration would be invalid, for example because of a duplicate name.
     pub fn new(name: &str, members: &[(String, String)]) -> Result<Self, Problems> {
         let mut placed: Vec<Member> = Vec::new();
         for (name, host) in members {
@@ -53,10 +53,10 @@ impl NewCluster {
         Ok(cluster)
     }
 
-    /// All rules that a node will hold its file to, but for those about files that are not written yet.
+    /// Runs the validation that a node runs at startup, except for the checks on files that have not been written yet.
     fn check(&self) -> Result<(), Problems> {
         let Some(first) = self.members.first() else {
-            return Err(Problems(vec!["a cluster needs members".to_owned()]));
+            return Err(Problems(vec!["a cluster needs at least one member".to_owned()]));
         };
         let mut config = Config::load(Some((&first.name, &self.file(0))), [], &[])?;
         config.sections.listen = Default::default();
@@ -65,12 +65,12 @@ impl NewCluster {
         config.check().map(|_| ())
     }
 
-    /// Whether other machines reach a member, so that all of them ask for secrets.
+    /// Returns whether any member is reachable from other machines, in which case all members require secrets.
     pub fn needs_secrets(&self) -> bool {
         self.members.iter().any(|member| !is_loopback(&member.host))
     }
 
-    /// How many members may fail, whichever they are, while every key can be read and written.
+    /// Returns how many arbitrary members may fail while every key stays readable and writable.
     pub fn failures_tolerated(&self) -> usize {
         (self.copies() - 1) / 2
     }
@@ -79,12 +79,12 @@ impl NewCluster {
         self.members.len().min(COPIES)
     }
 
-    /// Name and host of each member.
+    /// Returns the name and host of each member.
     pub fn members(&self) -> impl Iterator<Item = (&str, &str)> {
         self.members.iter().map(|member| (member.name.as_str(), member.host.as_str()))
     }
 
-    /// The file of the member at that place.
+    /// Returns the configuration file for the member at index `member`.
     pub fn file(&self, member: usize) -> String {
         let Member { name, host, ports: [client, peer, admin] } = &self.members[member];
         let listen = listening_host(host);
@@ -115,7 +115,7 @@ impl NewCluster {
                 "\n[[member]]\nid = {number}\nname = {name:?}\npeer = \"{host}:{peer}\"\nclient = \"{host}:{client}\"\n\
                  admin = \"{host}:{admin}\"\n"
             )
-            .expect("a String takes all that is written to it");
+            .expect("writing to a String cannot fail");
         }
         text += KEYSPACES;
         text += "\n";
@@ -124,53 +124,53 @@ impl NewCluster {
     }
 }
 
-const BEGINNING: &str = r#"# What {me} runs on. `quorate serve --example-config` explains every further key.
+const BEGINNING: &str = r#"# Configuration of {me}. Run `quorate serve --example-config` to see all other keys.
 #
-# The first start founds the cluster and waits until every member has been there once:
+# The first start bootstraps the cluster and waits until every member has connected once:
 #   quorate serve --config {me}.toml --set cluster.bootstrap=true
 # Every later start:
 #   quorate serve --config {me}.toml
 
 [node]
-# Which [[member]] this is. Only [node] and [listen] differ between the files of a cluster.
+# This node's [[member]] entry. Only [node] and [listen] differ between the files of a cluster.
 id = {id}
-# Everything durable lies here; a relative path begins at the folder of this file. A member that loses it stays out.
+# Holds all durable state; a relative path is relative to this file. A member that loses this directory is fenced.
 data_dir = "{me}.data"
 
 [listen]
-# For clients that speak the Redis protocol.
+# Client connections (Redis protocol).
 client = "{client}"
-# For the other members. They do not prove who they are: let nobody else reach this port.
+# Connections from other members. They are not authenticated: expose this port only to members.
 peer = "{peer}"
-# For health checks, metrics and the status page, http://{admin}/ui/.
+# Health checks, metrics and the status page, http://{admin}/ui/.
 admin = "{admin}"
 {auth}
 [cluster]
-# Members of clusters with different names never talk to each other.
+# Nodes with different cluster names never communicate.
 name = {cluster}
-{secret}# Into how many parts the keys are cut, and how many members keep a copy of each. Neither can be changed later, nor can
-# keyspaces.
+{secret}# Number of partitions, and number of replicas of each. Neither these nor the keyspaces can be changed
+# later.
 partitions = 256
 rf = {rf}
 
-# Who founds the cluster, and where the others, clients and tools reach each. This list stays as it is: members come and go by
-# quorate cluster add and remove.
+# The initial members and their advertised addresses. Do not edit this list: change the membership with
+# quorate cluster add and quorate cluster remove.
 "#;
 
 const AUTH: &str = r#"
 [auth]
-# What clients must know, since they come from other machines; the same for all members. Only the owner may read it.
+# Password for clients, required because they connect from other machines. Same on all members; readable only by its owner.
 password_file = "{password_file}"
-# What a browser or a tool on another machine must present to see the status page.
+# Token that a browser or tool on another machine must present to see the status page.
 admin_token_file = "{token_file}"
 "#;
 
-const SECRET: &str = r#"# Seals what clients pass back as CTX; the same for all members.
+const SECRET: &str = r#"# Authenticates the CTX tokens that clients pass back. Same on all members.
 secret_file = "{secret_file}"
 "#;
 
-/// Where a node listens that others reach at `host`. What a name means on the machine itself is often its loopback
-/// address, so there every address is listened on.
+/// Returns the address to listen on for a node advertised at `host`. A host name often resolves to loopback on the
+/// machine itself, so for names this is the wildcard address.
 fn listening_host(host: &str) -> String {
     if host.parse::<IpAddr>().is_ok() || is_loopback(host) { bracketed(host) } else { "0.0.0.0".to_owned() }
 }
@@ -197,7 +197,10 @@ mod tests {
         assert!(settings.windows(2).all(|pair| pair[0].founding == pair[1].founding));
         assert_eq!(settings[2].name, "third");
         assert_eq!(settings[2].sections.listen.client, "[::1]:6379");
-        assert_eq!(settings[1].sections.listen.peer, "127.0.0.1:7410", "a second member of a host has its own ports");
+        assert_eq!(
+            settings[1].sections.listen.peer, "127.0.0.1:7410",
+            "a second member on the same host gets its own ports"
+        );
         assert!(settings.iter().all(|settings| settings.warnings.is_empty()), "{:?}", settings[0].warnings);
         assert!(!cluster.needs_secrets() && !cluster.file(0).contains("password"));
         assert_eq!(cluster.failures_tolerated(), 1);
@@ -208,17 +211,20 @@ mod tests {
         let cluster = cluster(&[("a", "10.0.0.1"), ("b", "db2.example.com")]).unwrap();
         assert!(cluster.needs_secrets());
         assert!(cluster.file(0).contains("client = \"10.0.0.1:6379\"") && cluster.file(0).contains(PASSWORD_FILE));
-        assert!(cluster.file(1).contains("client = \"0.0.0.0:6379\""), "a name may mean loopback at home");
+        assert!(
+            cluster.file(1).contains("client = \"0.0.0.0:6379\""),
+            "a host name may resolve to loopback on its own machine"
+        );
         assert_eq!(cluster.failures_tolerated(), 0);
     }
 
     #[test]
     fn what_cannot_be_is_refused_before_anything_is_written() {
         for (members, expected) in [
-            (&[("n1", "10.0.0.1"), ("n1", "10.0.0.2")][..], "is that of [[member]] 1"),
-            (&[("n 1", "10.0.0.1")], "has letters, digits"),
-            (&[("n1", "0.0.0.0")], "nobody can reach that host"),
-            (&[], "a cluster needs members"),
+            (&[("n1", "10.0.0.1"), ("n1", "10.0.0.2")][..], "is already used by [[member]] 1"),
+            (&[("n 1", "10.0.0.1")], "is invalid; use at most 64 letters"),
+            (&[("n1", "0.0.0.0")], "cannot connect to that host"),
+            (&[], "a cluster needs at least one member"),
         ] {
             let problems = cluster(members).unwrap_err().to_string();
             assert!(problems.contains(expected), "{problems}");

@@ -1,4 +1,4 @@
-//! The merged configuration as a file, each value with its origin.
+//! Prints the merged configuration as TOML, with the origin of each value, and generates the example file.
 
 use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry};
@@ -7,8 +7,8 @@ use quorate_core::types::config::Member;
 use std::fmt::Write;
 
 impl Config {
-    /// All values and where each comes from, as a file that could be read back. Secrets never stand in it: only the names
-    /// of the files that hold them.
+    /// Returns all values and their origins as a file that can be loaded again. It never contains secrets, only the
+    /// names of the files that hold them.
     pub fn print(&self) -> String {
         let mut text = String::new();
         let mut last = "";
@@ -25,7 +25,7 @@ impl Config {
         if self.keyspaces.is_empty() {
             line(
                 &mut text,
-                "\n# No [[keyspace]] is named. A data directory keeps those it was founded with; a new cluster gets",
+                "\n# No [[keyspace]] is set. An existing data directory keeps its keyspaces; a new cluster gets",
                 "",
             );
             let default = |entry: &KeyspaceEntry| format!("{:?} in mode {}", entry.prefix, entry.mode);
@@ -35,7 +35,7 @@ impl Config {
         text
     }
 
-    /// A file with every key at its default and what each means.
+    /// Returns a file that lists every key with its description and default value.
     pub fn example() -> String {
         let defaults = Sections::default();
         let mut text = String::new();
@@ -67,18 +67,18 @@ impl Config {
     }
 }
 
-const MEMBERS: &str = "
-# Every member of the cluster, the same on all of them; node.id says which one this process is.
-# id: a number from 1 on. name: n1 for number 1 when left out. peer and client: where the others and where clients reach
-# it. admin: where its health can be asked for; for tools. region, zone, rack: copies of a key are kept as far apart as these
-# allow; region: within one messages are fast.";
-pub(super) const KEYSPACES: &str = "
-# How keys are kept, by how they begin; the longest prefix counts. They cannot be changed once the cluster is founded.
-# mode: lww (the newest write wins), register (linearizable), siblings (writes that did not know of each other stand side by
-# side) or chain (linearizable, and compares and sets). n: copies; cluster.rf when left out. r, w: how many of them a read and a
-# write wait for; a majority when left out, and always in a register. sloppy = true: while too few of them can be reached, other members stand in.
-# regions = { eu = 2, us = 1 }: so many of the copies in each region; spread over all when left out. level = \"local_quorum\",
-# \"local_one\" or \"each_quorum\": what requests wait for in place of r and w, counted by regions.";
+const MEMBERS: &str = "\n# The members of the cluster, identical in every node's file; node.id selects this node's entry.\n# id: a \
+     number starting at 1. name: defaults to n1 for id 1, and so on. peer, client: the addresses advertised to \
+     other members\n# and to clients. admin: the HTTP address at which tools query its health. region, zone, rack: \
+     failure domains; the replicas of\n# a key are spread across them as far as possible. Latency within a region \
+     is assumed to be low.";
+pub(super) const KEYSPACES: &str = "\n# Keyspaces set the replication of keys by prefix; the longest matching prefix wins. They cannot be changed \
+     after bootstrap.\n# mode: lww (last write wins), register (linearizable), siblings (concurrent writes are all \
+     kept) or chain (linearizable, with\n# compare-and-set). n: number of replicas; defaults to cluster.rf. r, w: \
+     read and write quorum sizes; a majority by default, and\n# always for register. sloppy = true: use other \
+     members as fallback replicas while too few replicas are reachable.\n# regions = { eu = 2, us = 1 }: replicas \
+     per region; spread across all regions by default. level = \"local_quorum\",\n# \"local_one\" or \
+     \"each_quorum\": a region-aware consistency level, used instead of r and w.";
 
 fn print_member(text: &mut String, entry: &MemberEntry) {
     let MemberEntry { id, name, peer, client, admin, region, zone, rack } = entry;
@@ -109,7 +109,7 @@ pub(super) fn print_keyspace(text: &mut String, entry: &KeyspaceEntry) {
     }
 }
 
-/// Where origins begin.
+/// Column at which the origin comments start.
 const ORIGIN_COLUMN: usize = 40;
 
 fn line(text: &mut String, content: &str, origin: &str) {
@@ -117,5 +117,5 @@ fn line(text: &mut String, content: &str, origin: &str) {
         "" => writeln!(text, "{content}"),
         origin => writeln!(text, "{content:<ORIGIN_COLUMN$} # {origin}"),
     };
-    written.expect("a String takes all that is written to it");
+    written.expect("writing to a String cannot fail");
 }

@@ -80,7 +80,7 @@ fn later_sources_win_and_are_named() {
         ("QUORATE_LISTEN_CLIENT", "127.0.0.1:1"),
         ("QUORATE_LISTEN_PEER", "127.0.0.1:2"),
         ("QUORATE_TIMEOUTS_CLOCK_DRIFT_MAX", "1s"),
-        // Not ours: other commands read these.
+        // Not configuration keys: other commands read these.
         ("QUORATE_SEED", "7"),
         ("QUORATE_SHARDS", "4"),
         ("HOME", "/root"),
@@ -103,7 +103,7 @@ fn later_sources_win_and_are_named() {
     ] {
         assert!(printed.contains(&format!("{setting:<40} # {origin}\n")), "{setting} in\n{printed}");
     }
-    assert_eq!(load(&printed).unwrap().sections, config.sections, "what is printed can be read back");
+    assert_eq!(load(&printed).unwrap().sections, config.sections, "the printed configuration loads to the same values");
 }
 
 #[test]
@@ -111,135 +111,157 @@ fn the_example_says_what_the_defaults_say() {
     let config = load(&Config::example()).unwrap();
     assert_eq!(config.sections, Sections::default());
     for key in MEMBER_KEYS.iter().chain(KEYSPACE_KEYS) {
-        assert!(Config::example().contains(&format!("{key} = ")), "{key} stands in it");
+        assert!(Config::example().contains(&format!("{key} = ")), "the example contains {key}");
     }
     let flag = "node.id=n1".to_owned();
     let runs = Config::load(Some(("q.toml", &Config::example())), [], &[flag]).unwrap().check().unwrap();
-    assert_eq!((runs.members.len(), runs.warnings.len()), (3, 0), "it runs once it is told which member it is");
+    assert_eq!((runs.members.len(), runs.warnings.len()), (3, 0), "the example is valid once node.id is set");
     let own = checked(THREE).unwrap().founding;
-    assert_eq!(runs.founding.keyspaces(), own.keyspaces(), "and says what the defaults are");
-    assert!(Sections::KEYS.iter().all(|(_, _, meaning)| meaning.ends_with('.')), "every key is explained");
+    assert_eq!(runs.founding.keyspaces(), own.keyspaces(), "the example lists the default keyspaces");
+    assert!(Sections::KEYS.iter().all(|(_, _, meaning)| meaning.ends_with('.')), "every key has a description");
 }
 
 #[test]
 fn what_is_wrong_is_said_with_the_key_to_change() {
     for (text, expected) in [
-        ("[listen]\nclinet = \"x:1\"", "quorate.toml: listen.clinet is no key; did you mean listen.client?"),
-        ("[lisen]\nclient = \"x:1\"", "quorate.toml: [lisen] is no section; did you mean [listen]?"),
-        ("[quux]\na = 1", "quorate.toml: [quux] is no section"),
-        ("listen = 5", "quorate.toml: listen is a section: write [listen] on a line of its own"),
-        ("[member]\nid = 1", "quorate.toml: write [[member]] with double brackets, once for each"),
-        ("[cluster]\nrf = \"three\"", "quorate.toml: cluster.rf takes a number from 0 to 255"),
-        ("[cluster]\nrf = 300", "quorate.toml: cluster.rf takes a number from 0 to 255"),
-        ("[cluster]\nbootstrap = 1", "quorate.toml: cluster.bootstrap takes true or false"),
-        ("[timeouts]\nrequest = 5", "quorate.toml: timeouts.request takes a time such as 250ms, 10s or 3h"),
-        ("[timeouts]\nrequest = \"5\"", "quorate.toml: timeouts.request takes a time such as 250ms, 10s or 3h"),
-        ("[storage]\nmemtable = \"x\"", "quorate.toml: storage.memtable takes a size such as 64KiB, 1MiB or 2GB"),
+        ("[listen]\nclinet = \"x:1\"", "quorate.toml: unknown key listen.clinet; did you mean listen.client?"),
+        ("[lisen]\nclient = \"x:1\"", "quorate.toml: unknown section [lisen]; did you mean [listen]?"),
+        ("[quux]\na = 1", "quorate.toml: unknown section [quux]"),
+        ("listen = 5", "quorate.toml: listen is a section, not a key; write [listen] on its own line"),
+        ("[member]\nid = 1", "quorate.toml: write each entry as [[member]], with double brackets"),
+        ("[cluster]\nrf = \"three\"", "quorate.toml: invalid value for cluster.rf; expected an integer from 0 to 255"),
+        ("[cluster]\nrf = 300", "quorate.toml: invalid value for cluster.rf; expected an integer from 0 to 255"),
+        ("[cluster]\nbootstrap = 1", "quorate.toml: invalid value for cluster.bootstrap; expected true or false"),
+        (
+            "[timeouts]\nrequest = 5",
+            "quorate.toml: invalid value for timeouts.request; expected a duration such as 250ms, 10s or 3h",
+        ),
+        (
+            "[timeouts]\nrequest = \"5\"",
+            "quorate.toml: invalid value for timeouts.request; expected a duration such as 250ms, 10s or 3h",
+        ),
+        (
+            "[storage]\nmemtable = \"x\"",
+            "quorate.toml: invalid value for storage.memtable; expected a size such as 64KiB, 1MiB or 2GB",
+        ),
         (
             "[tls]\nmode = \"mutual\"",
-            "quorate.toml: [tls] is not in this version: there is no TLS: keep the ports within a network that you \
-             trust; remove it",
+            "quorate.toml: [tls] is not supported in this version: TLS is not supported, so expose the ports only \
+             to a trusted network; remove it",
         ),
-        ("[[keyspace]]\nsloppy = 1", "quorate.toml: [[keyspace]] 1: keyspace.sloppy takes true or false"),
-        ("[[member]]\nnmae = \"a\"", "quorate.toml: [[member]] 1: member.nmae is no key; did you mean member.name?"),
-        ("[[member]]\nid = \"a\"", "quorate.toml: [[member]] 1: member.id takes a number"),
-        ("[timeouts]\nrequest = \"0s\"", "timeouts.request is 0s; it lies between 1ms and 1m"),
-        ("[timeouts]\nclock_drift_max = \"2m\"", "timeouts.clock_drift_max is 2m; it lies between 1ms and 1m"),
-        ("[storage]\nengine = \"rocksdb\"", "storage.engine is \"rocksdb\"; it takes lsm, memory"),
-        ("[storage]\nwal_sync = \"os\"", "storage.wal_sync is \"os\"; it takes always"),
-        ("[storage]\nmax_value = \"2MiB\"", "storage.max_value is 2MiB; it lies between 1B and 1MiB"),
-        ("[storage]\nlog_bytes_max = 5", "storage.log_bytes_max is 5B; it lies between 192MiB and 64GiB"),
-        ("[limits]\nwaiting = \"1MiB\"", "limits.waiting is 1MiB; it lies between 8MiB and 64GiB"),
-        ("[limits]\nmax_batch = 5000", "limits.max_batch is 5000; it lies between 1 and 2047"),
-        ("[cluster]\npartitions = 100", "cluster.partitions is 100; it is a power of two from 16 to 16384"),
-        ("[cluster]\nvoters = 4", "cluster.voters is 4; it takes 1, 3, 5, 7, 9"),
-        ("[cluster]\nname = \"\"", "cluster.name is empty; give the cluster a name of its own"),
-        ("[cluster]\nrf = 3", "cluster.rf is 3; it lies between 1 and the number of members, 1, at most 15"),
-        ("[[keyspace]]\nmode = \"lww\"\nn = 2", "[[keyspace]] \"\": n is 2; it lies between 1 and cluster.rf, 1"),
-        ("[[keyspace]]\nr = 0", "[[keyspace]] \"\": r is 0; it lies between 1 and n, 1"),
-        ("[[keyspace]]\nmode = \"x\"", "[[keyspace]] \"\": mode is \"x\"; it takes lww, register, siblings, chain"),
-        ("[[keyspace]]\n[[keyspace]]", "two [[keyspace]] have the same prefix; a key belongs to one"),
-        ("[listen]\nclient = \"6379\"", "listen.client is \"6379\"; it takes host:port, such as 127.0.0.1:6379"),
+        (
+            "[[keyspace]]\nsloppy = 1",
+            "quorate.toml: [[keyspace]] 1: invalid value for keyspace.sloppy; expected true or false",
+        ),
+        ("[[member]]\nnmae = \"a\"", "quorate.toml: [[member]] 1: unknown key member.nmae; did you mean member.name?"),
+        (
+            "[[member]]\nid = \"a\"",
+            "quorate.toml: [[member]] 1: invalid value for member.id; expected a non-negative integer",
+        ),
+        ("[timeouts]\nrequest = \"0s\"", "timeouts.request is 0s; it must be between 1ms and 1m"),
+        ("[timeouts]\nclock_drift_max = \"2m\"", "timeouts.clock_drift_max is 2m; it must be between 1ms and 1m"),
+        ("[storage]\nengine = \"rocksdb\"", "storage.engine is \"rocksdb\"; allowed values: lsm, memory"),
+        ("[storage]\nwal_sync = \"os\"", "storage.wal_sync is \"os\"; allowed values: always"),
+        ("[storage]\nmax_value = \"2MiB\"", "storage.max_value is 2MiB; it must be between 1B and 1MiB"),
+        ("[storage]\nlog_bytes_max = 5", "storage.log_bytes_max is 5B; it must be between 192MiB and 64GiB"),
+        ("[limits]\nwaiting = \"1MiB\"", "limits.waiting is 1MiB; it must be between 8MiB and 64GiB"),
+        ("[limits]\nmax_batch = 5000", "limits.max_batch is 5000; it must be between 1 and 2047"),
+        ("[cluster]\npartitions = 100", "cluster.partitions is 100; it must be a power of two from 16 to 16384"),
+        ("[cluster]\nvoters = 4", "cluster.voters is 4; allowed values: 1, 3, 5, 7, 9"),
+        ("[cluster]\nname = \"\"", "cluster.name is empty; set it to a unique name for this cluster"),
+        ("[cluster]\nrf = 3", "cluster.rf is 3; it must be between 1 and the number of members (1), and at most 15"),
+        ("[[keyspace]]\nmode = \"lww\"\nn = 2", "[[keyspace]] \"\": n is 2; it must be between 1 and cluster.rf (1)"),
+        ("[[keyspace]]\nr = 0", "[[keyspace]] \"\": r is 0; it must be between 1 and n (1)"),
+        (
+            "[[keyspace]]\nmode = \"x\"",
+            "[[keyspace]] \"\": mode is \"x\"; expected one of lww, register, siblings, chain",
+        ),
+        ("[[keyspace]]\n[[keyspace]]", "two [[keyspace]] entries have the same prefix; prefixes must be unique"),
+        ("[listen]\nclient = \"6379\"", "listen.client is \"6379\"; expected host:port, such as 127.0.0.1:6379"),
         (
             "[listen]\nclient = \"0.0.0.0:6379\"",
-            "listen.client is \"0.0.0.0:6379\", so other machines could read and write everything; set \
-             auth.password_file, or listen on 127.0.0.1",
+            "listen.client is \"0.0.0.0:6379\" without a password, so other machines could read and write all data; \
+             set auth.password_file, or listen on 127.0.0.1",
         ),
         (
             "[auth]\npassword_file = \"/nonexistent\"",
             "auth.password_file /nonexistent cannot be read: No such file or directory (os error 2)",
         ),
-        (&THREE.replace("id = \"n2\"", ""), "node.id is missing; say which member this is: one of n1, n2, third"),
-        (&THREE.replace("\"n2\"", "\"n9\""), "node.id is \"n9\", which is no member; there are n1, n2, third"),
-        (&THREE.replace("id = 3", "id = 1"), "[[member]] 3: member.id 1 is that of [[member]] 1"),
-        (&THREE.replace("id = 3", ""), "[[member]] 3: member.id is missing; number the members from 1 on"),
-        (&THREE.replace("third", "n1"), "[[member]] 3: member.name \"n1\" is that of [[member]] 1"),
+        (
+            &THREE.replace("id = \"n2\"", ""),
+            "node.id is missing; set it to this node's member name, one of n1, n2, third",
+        ),
+        (&THREE.replace("\"n2\"", "\"n9\""), "node.id is \"n9\", which is not a member; the members are n1, n2, third"),
+        (&THREE.replace("id = 3", "id = 1"), "[[member]] 3: member.id 1 is already used by [[member]] 1"),
+        (&THREE.replace("id = 3", ""), "[[member]] 3: member.id is missing; number the members starting at 1"),
+        (&THREE.replace("third", "n1"), "[[member]] 3: member.name \"n1\" is already used by [[member]] 1"),
         (
             &THREE.replace("third", "a b"),
-            "[[member]] 3: member.name \"a b\" has letters, digits, '-', '_', '.', at most 64",
+            "[[member]] 3: member.name \"a b\" is invalid; use at most 64 letters, digits, '-', '_' or '.'",
         ),
         (
             &THREE.replace("peer = \"10.0.0.1:7400\"", ""),
-            "[[member]] 1: member.peer is \"\"; it takes host:port, as others reach it",
+            "[[member]] 1: member.peer is \"\"; expected the host:port at which this member is reachable",
         ),
         (
             &THREE.replace("[fe80::3]:6379", "fe80::3:6379"),
-            "[[member]] 3: member.client is \"fe80::3:6379\"; it takes host:port, as others reach it",
+            "[[member]] 3: member.client is \"fe80::3:6379\"; expected the host:port at which this member is \
+             reachable",
         ),
         (
             &THREE.replace("10.0.0.2:7400", "10.0.0.1:7400"),
-            "[[member]] 2: member.peer is \"10.0.0.1:7400\", and so is member.peer of [[member]] 1",
+            "[[member]] 2: member.peer is \"10.0.0.1:7400\", which is already used as member.peer of [[member]] 1",
         ),
         (
             &THREE.replace("10.0.0.2:6379", "10.0.0.2:7400"),
-            "[[member]] 2: member.client is \"10.0.0.2:7400\", and so is member.peer of [[member]] 2",
+            "[[member]] 2: member.client is \"10.0.0.2:7400\", which is already used as member.peer of [[member]] 2",
         ),
         (
             &THREE.replace("10.0.0.2:6379", "10.0.0.2:0"),
-            "[[member]] 2: member.client is \"10.0.0.2:0\"; nobody can reach port 0",
+            "[[member]] 2: member.client is \"10.0.0.2:0\"; other machines cannot connect to port 0",
         ),
         (
             &THREE.replace("10.0.0.2:7400", "0.0.0.0:7400"),
-            "[[member]] 2: member.peer is \"0.0.0.0:7400\"; nobody can reach that host",
+            "[[member]] 2: member.peer is \"0.0.0.0:7400\"; other machines cannot connect to that host",
         ),
-        (&THREE.replace("third", "2"), "[[member]] 3: member.name \"2\" is the number of another member, 2"),
+        (&THREE.replace("third", "2"), "[[member]] 3: member.name \"2\" conflicts with member.id 2 of another member"),
         (
             "[listen]\nclient = \"127.0.0.1:7400\"",
-            "listen.peer is \"127.0.0.1:7400\", and listen.client is \"127.0.0.1:7400\": each needs a port of its own",
+            "listen.peer is \"127.0.0.1:7400\" and listen.client is \"127.0.0.1:7400\"; each listener needs its own \
+             port",
         ),
-        (
-            "[node]\ndata_dir = \"~/data\"",
-            "node.data_dir is \"~/data\"; only a shell knows what ~ means: write the whole path",
-        ),
-        ("[node]\ndata_dir = \"Cargo.toml\"", "node.data_dir is \"Cargo.toml\", which is no directory"),
+        ("[node]\ndata_dir = \"~/data\"", "node.data_dir is \"~/data\"; ~ is not expanded, so write the full path"),
+        ("[node]\ndata_dir = \"Cargo.toml\"", "node.data_dir is \"Cargo.toml\", which is not a directory"),
         (
             "[cluster]\nname = \"a\\nb\"",
-            "cluster.name is \"a\\nb\"; it takes at most 64 bytes, no control characters, no space at its ends",
+            "cluster.name is \"a\\nb\"; it must have at most 64 bytes, no control characters and no leading or \
+             trailing spaces",
         ),
         (
             &format!("{THREE}[[keyspace]]\nmode = \"register\"\nr = 1"),
-            "[[keyspace]] \"\": a register always waits for a majority, 2 of 3; leave r out",
+            "[[keyspace]] \"\": mode register always waits for a majority (2 of 3); remove r",
         ),
         (
             &format!("{THREE}[[keyspace]]\nmode = \"register\"\nsloppy = true"),
-            "[[keyspace]] \"\": nobody may stand in for homes of a register; leave sloppy out",
+            "[[keyspace]] \"\": mode register does not support sloppy quorums; remove sloppy",
         ),
         (
             &format!("{THREE}[[keyspace]]\nregions = {{ eu = 2 }}"),
-            "[[keyspace]] \"\": 2 copies in region \"eu\", which has 0 members",
+            "[[keyspace]] \"\": cannot place 2 replicas in region \"eu\", which has 0 members; use between 1 and \
+             that number",
         ),
         (
             &format!("{THREE}[[keyspace]]\nn = 3\nregions = {{ default = 2 }}"),
-            "[[keyspace]] \"\": regions have 2 copies in all, and n is 3; leave n out",
+            "[[keyspace]] \"\": regions add up to 2 replicas, but n is 3; remove n",
         ),
         (
             &format!("{THREE}[[keyspace]]\nlevel = \"near\""),
-            "[[keyspace]] \"\": level is \"near\"; it takes local_one, local_quorum, each_quorum, and r and w numbers of \
-             homes",
+            "[[keyspace]] \"\": level is \"near\"; expected one of local_one, local_quorum, each_quorum (use r and \
+             w for replica counts)",
         ),
         (
             &format!("{THREE}[[keyspace]]\nlevel = \"local_one\"\nr = 1"),
-            "[[keyspace]] \"\": level stands in place of r and w; leave these out",
+            "[[keyspace]] \"\": level replaces r and w; remove them",
         ),
     ] {
         let problems = checked(text).map(|_| ()).expect_err(text);
@@ -264,15 +286,18 @@ fn broken_toml_names_the_place() {
 #[test]
 fn flags_and_variables_are_checked_like_the_file() {
     let flag = |flag: &str| Config::load(None, [], &[flag.to_owned()]).unwrap_err().to_string();
-    assert_eq!(flag("listen"), "--set listen: write section.key=value");
-    assert_eq!(flag("listen=1"), "--set listen=1: write section.key=value");
-    assert_eq!(flag("listen.pear=1"), "--set listen.pear: listen.pear is no key; did you mean listen.peer?");
-    assert_eq!(flag("member.id=1"), "--set member.id: [[member]] can be set in the file only");
-    assert_eq!(flag("nodes.id=1"), "--set nodes.id: [nodes] is no section; did you mean [node]?");
-    assert_eq!(flag("cluster.rf=x"), "--set cluster.rf: cluster.rf takes a number from 0 to 255");
+    assert_eq!(flag("listen"), "--set listen: expected section.key=value");
+    assert_eq!(flag("listen=1"), "--set listen=1: expected section.key=value");
+    assert_eq!(flag("listen.pear=1"), "--set listen.pear: unknown key listen.pear; did you mean listen.peer?");
+    assert_eq!(flag("member.id=1"), "--set member.id: [[member]] can be set only in the configuration file");
+    assert_eq!(flag("nodes.id=1"), "--set nodes.id: unknown section [nodes]; did you mean [node]?");
+    assert_eq!(
+        flag("cluster.rf=x"),
+        "--set cluster.rf: invalid value for cluster.rf; expected an integer from 0 to 255"
+    );
     let variable = ("QUORATE_LISTEN_PEAR".to_owned(), "x".to_owned());
     let problems = Config::load(None, [variable], &[]).unwrap_err().to_string();
-    assert_eq!(problems, "$QUORATE_LISTEN_PEAR: listen.pear is no key; did you mean listen.peer?");
+    assert_eq!(problems, "$QUORATE_LISTEN_PEAR: unknown key listen.pear; did you mean listen.peer?");
 }
 
 #[test]
@@ -280,8 +305,8 @@ fn variables_that_name_nothing_are_warned_of() {
     let variables = ["QUORATE_LISTN_PEER", "QUORATE_SEEDS", "QUORATE_COMMIT", "QUORATE_QUUX", "PATH"];
     let config = Config::load(None, variables.map(|name| (name.to_owned(), "x".to_owned())), &[]).unwrap();
     let expected = [
-        "$QUORATE_LISTN_PEER names no key and has no effect; did you mean QUORATE_LISTEN_PEER?",
-        "$QUORATE_QUUX names no key and has no effect",
+        "$QUORATE_LISTN_PEER does not match any configuration key and is ignored; did you mean QUORATE_LISTEN_PEER?",
+        "$QUORATE_QUUX does not match any configuration key and is ignored",
     ];
     assert_eq!(config.check().unwrap().warnings, expected);
 }
@@ -307,12 +332,12 @@ fn a_password_opens_the_port_to_others_if_its_file_is_closed() {
     let mode = |mode| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
     std::fs::write(&path, "pw\n").unwrap();
     mode(0o644);
-    let refused = format!("auth.password_file {shown} is open to every user of this machine; chmod 600 it");
+    let refused = format!("auth.password_file {shown} is accessible to all users of this machine; run chmod 600 on it");
     assert_eq!(checked(&text).unwrap_err().to_string(), refused);
     mode(0o600);
     let open = checked(&text).unwrap();
     assert!(open.password.as_ref().unwrap().matches(b"pw"));
-    assert!(!format!("{open:?}").contains("pw\""), "no password in a debug print");
+    assert!(!format!("{open:?}").contains("pw\""), "debug output must not contain the password");
     std::fs::write(&path, "\n").unwrap();
     let empty = format!("auth.password_file {shown} is empty; write the secret into it");
     assert_eq!(checked(&text).unwrap_err().to_string(), empty);

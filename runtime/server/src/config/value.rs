@@ -1,24 +1,24 @@
-//! Single values of the configuration: how each is written, read and shown.
+//! Configuration value types: parsing, formatting and allowed values.
 
 use quorate_core::types::time::Duration;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// A value that can stand behind a key.
+/// A type that a configuration key can have.
 pub(super) trait Setting: Sized {
-    /// What a value looks like, for messages.
+    /// Description of the expected format, for error messages.
     const LOOKS: &'static str;
-    /// Of the file.
+    /// Parses a value from the configuration file.
     fn from_toml(value: &toml::Value) -> Option<Self>;
-    /// Of a flag or the environment.
+    /// Parses a value from a flag or an environment variable.
     fn from_text(text: &str) -> Option<Self>;
-    /// As the file would say it.
+    /// Formats the value in TOML syntax.
     fn show(&self) -> String;
 }
 
 impl Setting for String {
-    const LOOKS: &'static str = "a text";
+    const LOOKS: &'static str = "a string";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         value.as_str().map(str::to_owned)
     }
@@ -59,9 +59,9 @@ macro_rules! counts {
         }
     )+ };
 }
-/// How many of something each name has.
+/// A count per name, such as replicas per region.
 impl Setting for BTreeMap<String, u8> {
-    const LOOKS: &'static str = "numbers by name, such as { eu = 2, us = 1 }";
+    const LOOKS: &'static str = "a table of counts, such as { eu = 2, us = 1 }";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         value.as_table()?.iter().map(|(name, count)| Some((name.clone(), u8::from_toml(count)?))).collect()
     }
@@ -75,31 +75,31 @@ impl Setting for BTreeMap<String, u8> {
     }
 }
 
-counts! { u8, "a number from 0 to 255"; u16, "a number from 0 to 65535"; u32, "a number"; usize, "a number" }
+counts! { u8, "an integer from 0 to 255"; u16, "an integer from 0 to 65535"; u32, "a non-negative integer"; usize, "a non-negative integer" }
 
-/// A length of time, written `250ms`, `10s`, `3h`.
+/// A duration, written as `250ms`, `10s` or `3h`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
-/// Units of time in microseconds, the longest first.
+/// Time units in microseconds, longest first.
 const TIMES: [(&str, u64); 5] = [("h", 3_600_000_000), ("m", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
 impl Span {
-    /// So many milliseconds.
+    /// Creates a duration from milliseconds.
     pub const fn millis(millis: u64) -> Self {
         Self(Duration::from_millis(millis))
     }
 }
 
 impl Span {
-    /// In the words of the standard library.
+    /// Converts to a `std::time::Duration`.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0.as_micros())
     }
 }
 
 impl Setting for Span {
-    const LOOKS: &'static str = "a time such as 250ms, 10s or 3h";
+    const LOOKS: &'static str = "a duration such as 250ms, 10s or 3h";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         Self::from_text(value.as_str()?)
     }
@@ -122,18 +122,18 @@ impl fmt::Display for Span {
     }
 }
 
-/// A number of bytes, written `1048576`, `64KiB`, `1MiB`, `2GB`.
+/// A size in bytes, written as `1048576`, `64KiB`, `1MiB` or `2GB`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
 impl Size {
-    /// As a length in memory.
+    /// Returns the size as a `usize`, saturating on overflow.
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
-/// Units of size in bytes.
+/// Size units in bytes.
 const SIZES: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -172,12 +172,12 @@ impl fmt::Display for Size {
     }
 }
 
-/// A part of a whole, written `95%`.
+/// A percentage, written as `95%`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share(pub u8);
 
 impl Setting for Share {
-    const LOOKS: &'static str = "a share such as 95%";
+    const LOOKS: &'static str = "a percentage such as 95%";
     fn from_toml(value: &toml::Value) -> Option<Self> {
         Self::from_text(value.as_str()?)
     }
@@ -195,7 +195,7 @@ impl fmt::Display for Share {
     }
 }
 
-/// Whole digits, then a unit of the table.
+/// Parses an integer followed by one of `units`, and returns their product.
 fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
@@ -203,33 +203,33 @@ fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(*factor)
 }
 
-/// Which values of its type a key takes.
+/// A constraint on the values of a key.
 pub(super) trait Allowed<T> {
-    /// What is wrong with a value, and what would be right.
+    /// Returns a message stating what is allowed if `value` violates the constraint.
     fn problem(&self, value: &T) -> Option<String>;
 }
 
 impl<T: PartialOrd + fmt::Display> Allowed<T> for RangeInclusive<T> {
     fn problem(&self, value: &T) -> Option<String> {
         let (least, most) = (self.start(), self.end());
-        (!self.contains(value)).then(|| format!("is {value}; it lies between {least} and {most}"))
+        (!self.contains(value)).then(|| format!("is {value}; it must be between {least} and {most}"))
     }
 }
 
 impl<const WORDS: usize> Allowed<String> for [&str; WORDS] {
     fn problem(&self, value: &String) -> Option<String> {
-        (!self.contains(&value.as_str())).then(|| format!("is {value:?}; it takes {}", self.join(", ")))
+        (!self.contains(&value.as_str())).then(|| format!("is {value:?}; allowed values: {}", self.join(", ")))
     }
 }
 
 impl<const COUNTS: usize> Allowed<u8> for [u8; COUNTS] {
     fn problem(&self, value: &u8) -> Option<String> {
         (!self.contains(value))
-            .then(|| format!("is {value}; it takes {}", self.map(|count| count.to_string()).join(", ")))
+            .then(|| format!("is {value}; allowed values: {}", self.map(|count| count.to_string()).join(", ")))
     }
 }
 
-/// Any text but none; says what to do.
+/// Allows any non-empty string. The field is the advice shown for an empty one.
 pub(super) struct Filled(pub(super) &'static str);
 
 impl Allowed<String> for Filled {
@@ -238,13 +238,13 @@ impl Allowed<String> for Filled {
     }
 }
 
-/// The name of a list that is closest to `wrong`, if one is close.
+/// Returns the name most similar to `wrong`, if it is similar enough to suggest.
 pub(super) fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let close = names.into_iter().map(|name| (distance(wrong, name), name)).min()?;
     (close.0 <= (wrong.len() / 3).max(2)).then_some(close.1)
 }
 
-/// How many letters must be added, removed or changed to make one word of the other.
+/// Returns the Levenshtein distance between two strings.
 fn distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

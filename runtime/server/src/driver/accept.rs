@@ -1,4 +1,4 @@
-//! The client port, and the door inside the process: who is let in, and one task for each who is.
+//! Accepts client connections, from TCP and from other threads of this process, and spawns one task for each.
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -14,43 +14,44 @@ use tokio::task::spawn_local;
 use super::Host;
 use crate::stream::Stream;
 
-/// The pause after a failed accept: the system has no file descriptors left, and asking at once would only burn time.
+/// Pause after a failed accept. The usual cause is a lack of file descriptors, so retrying at once would only waste
+/// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Connections that are closed patiently at once; beyond it they are closed at once.
+/// Maximum number of connections in lingering close. Further ones are closed immediately.
 const PARTING_MAX: usize = 256;
-/// How long a client that is hung up on may go on sending, and how much: as much as Redis takes for one value. The times
-/// are those of nginx.
+/// Limits on how long and how much a client may keep sending during a lingering close. The byte limit is Redis's
+/// maximum value size; the times are those of nginx.
 const PARTING_TIME: Duration = Duration::from_secs(30);
 const PARTING_BYTES_MAX: usize = 512 << 20;
-/// A client that has sent nothing for so long has heard.
+/// A lingering close ends once the client has sent nothing for this long.
 const PARTING_QUIET: Duration = Duration::from_secs(5);
-/// The same when this process is about to end.
+/// The same idle time while this process is shutting down.
 const PARTING_QUIET_AT_END: Duration = Duration::from_millis(100);
-/// What a client hears that came when the node was full.
+/// Reply to a client that connects when the connection limit has been reached.
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Accepts clients for ever, as many at once as the host lets in.
+/// Accepts TCP clients forever, up to the host's connection limit.
 pub async fn accept_clients(host: Rc<Host>, listener: TcpListener) {
     loop {
         match listener.accept().await {
-            // One that is gone already needs no place.
+            // Setup fails if the client has already disconnected; there is nothing to admit then.
             Ok((socket, address)) => {
                 drop(Stream::plain(socket).map(|stream| admit(&host, stream, address.to_string())))
             }
             Err(error) => {
-                warn!(ev = "client.accept", "cannot accept a client's connection: {error}");
+                warn!(ev = "client.accept", "cannot accept a client connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-/// Accepts clients for ever that other threads of this process speak for; `way` names these.
+/// Accepts connections from other threads of this process forever. `source` names them in place of a peer address.
 pub async fn accept_inside(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, way: &str) {
     while let Some(socket) = sockets.recv().await {
         match Stream::inside(socket) {
             Ok(stream) => admit(&host, stream, way.to_owned()),
-            Err(error) => warn!(ev = "client.accept", "cannot take a request that came over {way}: {error}"),
+            Err(error) => warn!(ev = "client.accept", "cannot accept an internal connection for {way}: {error}"),
         }
     }
 }
@@ -61,7 +62,7 @@ fn admit(host: &Rc<Host>, stream: Stream, address: String) {
     }
     if host.client_count() >= host.clients_max.get() {
         host.client_refused();
-        // A fresh socket takes it at once, or the client is gone.
+        // A new socket accepts this write immediately unless the client is gone.
         if stream.try_write(&[IoSlice::new(TOO_MANY)]).is_ok() {
             let host = Rc::clone(host);
             spawn_local(async move { part(&host, stream).await });
@@ -78,15 +79,15 @@ fn admit(host: &Rc<Host>, stream: Stream, address: String) {
     });
 }
 
-/// Closes a connection so that its last answers arrive: a socket that is closed while its client still sends is reset,
-/// and what the client has not read by then is lost to it.
+/// Closes a connection with a lingering close, so that the last replies arrive. A socket closed while its client is
+/// still sending is reset, and the client loses the replies it has not read yet.
 async fn part(host: &Host, stream: Stream) {
     if host.parting.get() >= PARTING_MAX {
         return;
     }
     host.parting.set(host.parting.get() + 1);
     let quiet = if host.is_draining() { PARTING_QUIET_AT_END } else { PARTING_QUIET };
-    // Whatever ends it, the connection closes now.
+    // The connection closes now, whether draining succeeded, failed or timed out.
     let _ = tokio::time::timeout(PARTING_TIME, stream.part(PARTING_BYTES_MAX, quiet)).await;
     host.parting.set(host.parting.get() - 1);
 }

@@ -1,16 +1,16 @@
-//! How many requests of clients are at work at once: as many as a turn carries out in a moment.
+//! Admission control: limits in-flight client requests to what one event loop iteration can process quickly.
 //!
-//! Whoever takes all that is offered makes turns so long that answers come when nobody waits for them any more, and
-//! nothing else has its turn meanwhile: heartbeats, timers, health. What is not taken waits in its connection.
+//! Accepting every request would make iterations so long that replies arrive after clients have given up, and would
+//! starve heartbeats, timers and health checks. Requests that are not admitted wait in their connection.
 //!
-//! The rule is that of TCP's congestion control: carefully up while turns are short, down by half when one was long. It
-//! knows nothing of the machine, so it holds on slow and busy ones too.
+//! The limit adapts like TCP's congestion window: it grows gradually while iterations are short, and halves after a
+//! long one. It needs no knowledge of the machine, so it also works on slow or busy ones.
 
 use quorate_core::types::time::Duration;
 
-/// A turn that takes longer had too much to do, or too little of the processor.
+/// An iteration that takes longer than this had too much work or too little CPU time.
 const TURN_LONG: Duration = Duration::from_millis(50);
-/// More than this make batches no cheaper.
+/// Upper bound on the limit. Larger batches are no more efficient.
 const REQUESTS_MAX: usize = 1_024;
 const REQUESTS_MIN: usize = 16;
 
@@ -26,12 +26,12 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// How many requests may be at work now.
+    /// Returns the current limit on in-flight requests.
     pub(super) fn requests(&self) -> usize {
         self.requests
     }
 
-    /// A turn has taken so long.
+    /// Adjusts the limit after an iteration that lasted `took`.
     pub(super) fn on_turn(&mut self, took: Duration) {
         let wanted = if took > TURN_LONG { self.requests / 2 } else { self.requests + 1 + self.requests / 16 };
         self.requests = wanted.clamp(REQUESTS_MIN, REQUESTS_MAX);
@@ -51,7 +51,7 @@ mod tests {
         };
         assert_eq!(turns(&mut pace, 60, 1), REQUESTS_MAX);
         assert_eq!(turns(&mut pace, 1, 400), REQUESTS_MAX / 2);
-        assert_eq!(turns(&mut pace, 20, 400), REQUESTS_MIN, "somebody is always served");
-        assert!((64..200).contains(&turns(&mut pace, 20, 1)), "and it recovers");
+        assert_eq!(turns(&mut pace, 20, 400), REQUESTS_MIN, "the limit never drops to zero");
+        assert!((64..200).contains(&turns(&mut pace, 20, 1)), "the limit grows again");
     }
 }

@@ -1,10 +1,12 @@
-//! Client connections: sockets around sessions.
+//! Client connections: connects sockets to RESP sessions.
 //!
-//! One long-lived task per connection reads, once per turn, and lets the session take what is whole; whoever ends the
-//! turn writes, once per turn and connection. Between the two stand only the node and this table.
+//! Each connection has one long-lived task, which reads once per event loop iteration and lets the session parse the
+//! complete requests. The end of the iteration writes once per connection. Only the node and this table sit between the
+//! two.
 //!
-//! State per connection: the session, the stream, the waker of the task, and why the task waits
-//! (the socket takes no more; the session wants no input before something was answered; the client will send no more).
+//! State per connection: the session, the stream, the task's waker, and the reason why the task is waiting (the socket
+//! is not writable, the session accepts no input until something is answered, or the client has closed its sending
+//! side).
 
 use std::io::{self, IoSlice};
 use std::rc::Rc;
@@ -22,7 +24,7 @@ use super::callers::ConnectionId;
 use crate::resp::{Close, Endpoint, Listed, Session, SessionCall, SessionLimits};
 use crate::stream::Stream;
 
-/// Pieces of output that one write offers.
+/// Maximum number of buffers in one vectored write.
 const PIECES_MAX: usize = 32;
 
 /// All client connections of a node.
@@ -30,9 +32,9 @@ const PIECES_MAX: usize = 32;
 pub(super) struct Clients {
     endpoint: Rc<Endpoint>,
     table: Slab<Client>,
-    /// Makes connection numbers unique where places in the table are not.
+    /// Makes connection ids unique although table slots are reused.
     generation: u64,
-    /// Connections with something to write, or with a request that may have room now.
+    /// Slots of connections that have output to write, or a blocked request that may now proceed.
     dirty: Vec<usize>,
     is_draining: bool,
 }
@@ -43,14 +45,14 @@ struct Client {
     session: Session,
     stream: Stream,
     task: Option<Waker>,
-    /// The socket took no more; the task waits for it.
+    /// The socket's send buffer is full; the task waits for it to become writable.
     is_blocked: bool,
     /// The task does not read until the session wants input again.
     is_paused: bool,
     is_dirty: bool,
-    /// The client sends no more, but may still take its answers.
+    /// The client has closed its sending side, but may still read replies.
     has_ended: bool,
-    /// The socket is of no use any more.
+    /// The socket has failed.
     is_broken: bool,
 }
 
@@ -63,17 +65,17 @@ impl Clients {
         self.table.len()
     }
 
-    /// What each connection may ask from now on.
+    /// Updates the per-connection limits.
     pub(super) fn set_limits(&self, limits: SessionLimits) {
         self.endpoint.limits.set(limits);
     }
 
-    /// The node has room for so many more requests.
+    /// Sets how many more requests the node can accept.
     pub(super) fn set_room(&self, requests: usize) {
         self.endpoint.room.set(requests);
     }
 
-    /// As whom this node speaks: its clients' names begin with that.
+    /// Sets this node's incarnation and boot, which form the prefix of the client ids that it assigns.
     pub(super) fn set_sender(&self, sender: Option<Sender>) {
         let of = |client: ClientId| (client.incarnation, client.boot);
         let speaks = sender.map(|Sender { incarnation, boot, .. }| (incarnation, boot));
@@ -83,17 +85,17 @@ impl Clients {
         }
     }
 
-    /// Whether somebody has asked since the last time that copies be compared.
+    /// Returns whether a client has requested an anti-entropy round since the last call.
     pub(super) fn take_comparison(&self) -> bool {
         self.endpoint.wants_comparison.take()
     }
 
-    /// What somebody wants the cluster to decide, if that was asked since the last time.
+    /// Returns the configuration change that a client has proposed since the last call, if any.
     pub(super) fn take_proposal(&self) -> Option<Change> {
         self.endpoint.proposes.take()
     }
 
-    /// A new connection.
+    /// Registers a new connection.
     pub(super) fn add(&mut self, stream: Stream, peer: String, now: Now) -> ConnectionId {
         self.generation += 1;
         let place = self.table.vacant_entry();
@@ -114,15 +116,15 @@ impl Clients {
         id
     }
 
-    /// The connection is over; returns the calls that nobody waits for any more, and the stream if it is still of use.
+    /// Removes a finished connection. Returns the calls that it abandoned, and the stream unless it has failed.
     pub(super) fn remove(&mut self, id: ConnectionId) -> (Vec<u64>, Option<Stream>) {
-        let place = self.place(id).expect("a connection's task ends once");
+        let place = self.place(id).expect("a connection is removed only once");
         let client = self.table.remove(place);
         self.endpoint.cluster.metrics.client_went();
         (client.session.waiting_calls(), (!client.is_broken).then_some(client.stream))
     }
 
-    /// The answer of a call. A connection that is gone takes none.
+    /// Passes a response to its session, or drops it if the connection is gone.
     pub(super) fn complete(
         &mut self,
         now: Now,
@@ -136,14 +138,14 @@ impl Clients {
         self.mark(place);
     }
 
-    /// The answer of a call about keys.
+    /// Passes the result of a key listing to its session.
     pub(super) fn listed(&mut self, id: ConnectionId, sequence: u64, listed: Result<Listed, String>) {
         let Some(place) = self.place(id) else { return };
         self.table[place].session.finish_listing(sequence, listed);
         self.mark(place);
     }
 
-    /// Lets the requests that waited for room have it. True when one was taken or answered.
+    /// Retries the requests that were blocked by backpressure. Returns true if any was submitted or answered.
     pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, SessionCall)>) -> bool {
         let mut progress = false;
         let mut taken = Vec::new();
@@ -160,7 +162,7 @@ impl Clients {
         progress
     }
 
-    /// Writes what has become ready, one vectored write for each socket that takes it.
+    /// Writes the pending output, with one vectored write for each writable socket.
     pub(super) fn write(&mut self) {
         for place in std::mem::take(&mut self.dirty) {
             let Some(client) = self.table.get_mut(place) else { continue };
@@ -170,7 +172,7 @@ impl Clients {
                 client.session.wrote();
             }
             if client.session.is_blocked() && wrote {
-                // Room was made: the request that waits for it is tried once more in this turn.
+                // The write freed buffer space, so retry the blocked request in this iteration.
                 self.mark(place);
             } else {
                 client.wake_if_due(self.is_draining);
@@ -178,12 +180,12 @@ impl Clients {
         }
     }
 
-    /// Whether something was marked since the last [`Self::write`].
+    /// Returns whether any connection was marked dirty since the last [`Self::write`].
     pub(super) fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// Looks at the time on every connection.
+    /// Checks the timeouts of every connection.
     pub(super) fn on_tick(&mut self, now: Instant) {
         for (_, client) in &mut self.table {
             client.session.on_tick(now);
@@ -191,7 +193,7 @@ impl Clients {
         }
     }
 
-    /// No further input is taken from anybody; connections end when what was asked is answered.
+    /// Stops reading from all connections. Each one closes once its pending requests are answered.
     pub(super) fn drain(&mut self) {
         self.is_draining = true;
         for (_, client) in &mut self.table {
@@ -199,8 +201,8 @@ impl Clients {
         }
     }
 
-    /// One step of a connection's task: writes where the socket had to be waited for, reads once, and takes the
-    /// requests that are whole. Ready when the connection is over.
+    /// Runs one step of a connection's task: resumes a blocked write, reads once, and parses the complete requests.
+    /// Returns `Ready` when the connection is finished.
     pub(super) fn poll(
         &mut self,
         id: ConnectionId,
@@ -208,7 +210,7 @@ impl Clients {
         cx: &mut Context<'_>,
         calls: &mut Vec<SessionCall>,
     ) -> Poll<()> {
-        let place = self.place(id).expect("a connection is in the table as long as its task runs");
+        let place = self.place(id).expect("a connection stays in the table while its task runs");
         let is_draining = self.is_draining;
         let client = &mut self.table[place];
         if client.task.as_ref().is_none_or(|task| !task.will_wake(cx.waker())) {
@@ -243,7 +245,7 @@ impl Clients {
 }
 
 impl Client {
-    /// Whether nothing is left to do on this connection.
+    /// Returns whether the connection has nothing left to do.
     fn is_over(&mut self, is_draining: bool) -> bool {
         match self.session.close() {
             Close::Now(_) => true,
@@ -252,7 +254,7 @@ impl Client {
         }
     }
 
-    /// True when something was written.
+    /// Resumes a blocked write. Returns true if anything was written.
     fn poll_writing(&mut self, cx: &mut Context<'_>) -> bool {
         let mut wrote = false;
         while self.is_blocked && !self.is_broken {
@@ -265,7 +267,7 @@ impl Client {
         wrote
     }
 
-    /// Reads once. True when something came, or the client has ended.
+    /// Reads once. Returns true if data arrived, or the client closed the connection or failed.
     fn poll_reading(&mut self, now: Now, cx: &mut Context<'_>, calls: &mut Vec<SessionCall>) -> bool {
         let mut came = false;
         loop {
@@ -289,17 +291,17 @@ impl Client {
                     came = true;
                     self.session.advance(now, calls);
                     if bytes == room {
-                        // There is more, but others have their turn first.
+                        // More data may be waiting, but yield to the other connections first.
                         cx.waker().wake_by_ref();
                         return came;
                     }
-                    // A read that left room has emptied the socket; the next one only asks to be woken.
+                    // A short read has emptied the socket; the next read only registers the waker.
                 }
             }
         }
     }
 
-    /// Writes as much as the socket takes. True when something was written.
+    /// Writes as much as the socket accepts. Returns true if anything was written.
     fn write(&mut self) -> bool {
         let mut wrote = false;
         self.is_blocked = false;
@@ -328,7 +330,7 @@ impl Client {
         wrote
     }
 
-    /// The task has something to do: read again, or end.
+    /// Wakes the task if it can read again or the connection is finished.
     fn wake_if_due(&mut self, is_draining: bool) {
         if (self.is_paused && self.session.wants_input()) || self.is_over(is_draining) {
             self.wake();

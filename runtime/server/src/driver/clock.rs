@@ -1,33 +1,33 @@
-//! The two clocks of a real node.
+//! The monotonic clock and the wall clock of a real node.
 //!
-//! The clock for deadlines and leases is the one that goes on while the machine sleeps (`CLOCK_BOOTTIME`): a lease must
-//! not outlive a suspended laptop or a paused virtual machine. It is read for each input, after the input is there, and
-//! never for several at once: between a reading and an input that comes behind it the process can be stopped for hours,
-//! and a node that still believed the old reading would serve on a lease that somebody else holds by then.
+//! Deadlines and leases use a clock that keeps running while the machine is suspended (`CLOCK_BOOTTIME`), because a
+//! lease must expire even on a suspended laptop or a paused virtual machine. It is read once for each input, after the
+//! input has arrived, and a reading is never shared between inputs. The process can be paused for hours between a
+//! reading and a later input, and with the stale reading the node would serve reads under a lease that another node
+//! holds by then.
 //!
-//! The calendar is read once per turn and carried forward with the other clock: it only stamps versions, whose rules
-//! expect a calendar that jumps, and a jump is seen at the next turn at the latest.
+//! The wall clock is read once per event loop iteration and advanced with the monotonic clock in between. It only
+//! timestamps versions, whose rules tolerate clock jumps, and a jump is noticed by the next iteration at the latest.
 //!
-//! A reading costs 25 to 40 ns where the kernel answers without a system call, as it does for both clocks on Linux
-//! (`cargo run --release --example clock_cost`). A replicated write is eight inputs on three nodes.
+//! A reading costs 25 to 40 ns if it needs no system call, as for both clocks on Linux
+//! (`cargo run --release --example clock_cost`). A replicated write takes eight inputs on three nodes.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_core::types::time::{Instant, Now, WallTime};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clock that never stands still. Other systems' monotonic clock goes on in sleep by itself, or there is none that
-/// does.
+/// The clock that keeps running during suspend. On other systems, either the monotonic clock does so or no clock does.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// Reads both clocks. Monotonic time begins when this is made.
+/// Reads both clocks. Monotonic time starts when this value is created.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     start_nanos: u64,
-    /// What the calendar showed at the start of monotonic time, by its newest reading.
+    /// The wall-clock time at monotonic time zero, in microseconds, according to the latest reading.
     wall_at_start: i64,
 }
 
@@ -38,15 +38,15 @@ impl Clock {
         clock
     }
 
-    /// Looks at the calendar: once per turn. One before 1970 reads as its beginning: nothing of ours trusts it further
-    /// than the drift rule does.
+    /// Reads the wall clock. Called once per iteration. A time before 1970 is treated as the Unix epoch, which is safe
+    /// because the wall clock is never trusted beyond the drift bound.
     pub(super) fn read_wall(&mut self) {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let wall = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
         self.wall_at_start = wall - self.monotonic().as_micros() as i64;
     }
 
-    /// This moment.
+    /// Returns the current time on both clocks.
     pub(super) fn now(&self) -> Now {
         let monotonic = self.monotonic();
         let wall = self.wall_at_start.saturating_add(monotonic.as_micros() as i64);
@@ -57,12 +57,12 @@ impl Clock {
         Instant::from_micros((boot_nanos() - self.start_nanos) / 1_000)
     }
 
-    /// The moment in the words of the runtime's timers. Those stand still in sleep, so an alarm may be late by as much;
-    /// whoever is woken reads the clock.
+    /// Converts `at` for use with the async runtime's timers. Those stop during suspend, so a timer may fire late by
+    /// that long; the woken task reads the clock again.
     pub(super) fn to_std(self, at: Instant) -> std::time::Instant {
         let now = std::time::Instant::now();
         let ahead = std::time::Duration::from_micros(at.since(self.monotonic()).as_micros());
-        // A deadline beyond the end of time: an hour from now is as good, since extra ticks are harmless.
+        // If the deadline overflows, use one hour from now: extra ticks are harmless.
         now.checked_add(ahead).unwrap_or(now + std::time::Duration::from_secs(3_600))
     }
 }
@@ -84,7 +84,11 @@ mod tests {
         let after = clock.now();
         let passed = after.monotonic.since(before.monotonic).as_micros();
         assert!((20_000..5_000_000).contains(&passed), "{passed}");
-        assert_eq!(after.wall.as_micros() - before.wall.as_micros(), passed, "carried forward");
+        assert_eq!(
+            after.wall.as_micros() - before.wall.as_micros(),
+            passed,
+            "the wall clock advances with the monotonic clock"
+        );
         clock.read_wall();
         let calendar = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
         assert!(calendar.abs_diff(clock.now().wall.as_micros()) < 1_000_000);
@@ -97,7 +101,7 @@ mod tests {
         assert!(
             (900..=1_000).contains(&ahead(clock.now().monotonic + quorate_core::types::time::Duration::from_secs(1)))
         );
-        assert_eq!(ahead(Instant::ZERO), 0, "what has passed is due");
+        assert_eq!(ahead(Instant::ZERO), 0, "a past deadline is due immediately");
         assert!(ahead(Instant::from_micros(u64::MAX)) >= 3_590_000);
     }
 }

@@ -1,7 +1,7 @@
-//! Changes of the cluster, for the history of epochs, the log and the metrics.
+//! Reports cluster configuration changes to the epoch history, the log and the metrics.
 //!
-//! What concerns members or voters is logged at once. Partitions take hundreds of steps after one word of an operator: those are
-//! added up, and logged once a second.
+//! Changes of members or voters are logged immediately. One operator command can cause hundreds of partition move
+//! steps, so those are aggregated and logged once per second.
 
 use quorate_console::info;
 use quorate_core::cluster::ClusterState;
@@ -12,28 +12,29 @@ use crate::observe::log_tail::timestamp;
 use crate::observe::metrics::{Metrics, PeerChange};
 use crate::view::{Cluster, MemberView};
 
-/// See the module's page.
+/// Compares successive cluster states and reports the differences. See the module documentation.
 #[derive(Debug)]
 pub(super) struct Changes {
-    /// What the changes so far have made of the cluster.
+    /// The cluster state after the last observed change.
     last: Option<ClusterState>,
-    /// Those that the log has not told of, as one.
+    /// The changes that have not been logged yet, merged into one.
     untold: Option<EpochChange>,
 }
 
 impl Changes {
-    /// For a node that starts with this cluster.
+    /// Creates a reporter for a node that starts with the cluster state `start`.
     pub(super) fn since(start: Option<&ClusterState>) -> Self {
         Self { last: start.map(ClusterState::settled), untold: None }
     }
 
-    /// The node acts under `state`. To be called before `cluster` hears of it: by then the name of who has left is forgotten.
+    /// Reports the node's current cluster `state`. Call this before updating `cluster`, which forgets the names of
+    /// members that have left.
     pub(super) fn observe(&mut self, state: &ClusterState, cluster: &Cluster) {
         let metrics = &cluster.metrics;
         let moving = state.changed_places().filter(|&(group, partition)| is_moving(state.replicas(group, partition)));
         metrics.moves_pending.set(moving.count() as i64);
         let Some(last) = self.last.as_mut().filter(|last| last.epoch() < state.epoch()) else { return };
-        // What peers tell ahead of a change would be taken for the work of an earlier one.
+        // Ignore what peers announced ahead of a commit: it would be attributed to an earlier change.
         let before = std::mem::replace(last, state.settled());
         let name = |node: NodeId| {
             let admitted = state.member_row(node).and_then(|row| MemberView::from_address(node, &row.address));
@@ -51,7 +52,7 @@ impl Changes {
         });
     }
 
-    /// Logs what was added up.
+    /// Logs the aggregated changes.
     pub(super) fn tell(&mut self, metrics: &Metrics) {
         if let Some(untold) = self.untold.take() {
             log(&untold, metrics);
@@ -67,13 +68,13 @@ fn log(change: &EpochChange, metrics: &Metrics) {
     }
     for (name, _) in members.iter().filter(|(_, became)| *became == MemberChange::Left) {
         metrics.peer_changes(PeerChange::Left).inc();
-        info!(ev = "peer.left", "{name} is no member any more");
+        info!(ev = "peer.left", "{name} has left the cluster");
     }
     if *moves_begun > 0 {
-        info!(ev = "move.start", partitions = moves_begun, "partitions begin to move to other members");
+        info!(ev = "move.start", partitions = moves_begun, "partition moves started");
     }
     if *moves_done > 0 {
         let pending = metrics.moves_pending.get();
-        info!(ev = "move.done", partitions = moves_done, pending, "partitions have reached their new homes");
+        info!(ev = "move.done", partitions = moves_done, pending, "partition moves completed");
     }
 }

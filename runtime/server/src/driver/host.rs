@@ -39,16 +39,17 @@ use crate::resp::{Endpoint, SessionCall, SessionLimits};
 use crate::stream::Stream;
 use crate::view::{ClusterView, MemberView};
 
-/// A node that stops waits so long for somebody else to lead: several round trips and writes to a disk.
+/// How long a leader that is shutting down waits for leadership transfer. It allows for a few round trips and disk
+/// writes.
 const HAND_OVER_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// The driver as the tasks of one node share it.
+/// The shared handle through which all tasks of one node access the driver.
 pub struct Host {
     driver: RefCell<Driver>,
     wakeup: Arc<Notify>,
     draining: Cell<bool>,
     pub(super) clients_max: Cell<usize>,
-    /// Connections that are closed from here, whose clients may still be sending.
+    /// Number of connections in lingering close: shut down by this node while their clients may still be sending.
     pub(super) parting: Cell<usize>,
 }
 
@@ -59,7 +60,7 @@ impl fmt::Debug for Host {
 }
 
 impl Host {
-    /// A driver for `node`. `wakeup` is what the storage threads notify.
+    /// Creates the driver for `node`. The storage threads notify `wakeup`.
     pub fn new(
         node: Node,
         engine: Engine<FileDisk>,
@@ -110,37 +111,37 @@ impl Host {
         })
     }
 
-    /// From now on everything is written down that the node is told. Before the first of it.
+    /// Starts recording all inputs of the node. Must be called before the first input.
     pub fn record(&self, path: &Path, bytes_max: u64) -> io::Result<()> {
         let driver = &mut *self.driver.borrow_mut();
         driver.recorder = Some(Recorder::start(path, bytes_max, &driver.node)?);
-        // Whoever lives it again sees what each request went through as well.
+        // Collect all effects, not only results, so that a replay also shows the steps of each request.
         driver.effects = Effects::default();
         Ok(())
     }
 
-    /// What other threads may watch.
+    /// Returns the progress counter, for use by other threads.
     pub fn pulse(&self) -> Arc<Pulse> {
         Arc::clone(&self.driver.borrow().pulse)
     }
 
-    /// The cluster as this node sees it, for other threads.
+    /// Subscribes to this node's view of the cluster, for use by other threads.
     pub fn watch_cluster(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.driver.borrow().cluster.watch()
     }
 
-    /// So many clients are let in at once from now on. Who is in stays.
+    /// Sets the maximum number of concurrent clients. Existing connections stay open.
     pub fn set_clients_max(&self, clients_max: usize) {
         self.clients_max.set(clients_max);
     }
 
-    /// After how long a member that has lost its disk gets its place back by itself; never, if zero.
+    /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
     pub fn set_replace_after(&self, after: Duration) {
         self.driver.borrow_mut().replace_after = after;
     }
 
-    /// What each client connection may ask from now on, how many bytes of writes may wait here, and how many for one
-    /// peer.
+    /// Updates the per-connection limits, the maximum bytes of pending writes on this node, and the maximum bytes
+    /// queued per peer.
     pub fn set_limits(&self, session: SessionLimits, waiting_bytes_max: usize, outbox_bytes_max: usize) {
         let driver = &mut *self.driver.borrow_mut();
         driver.clients.set_limits(session);
@@ -148,7 +149,7 @@ impl Host {
         driver.peers.set_outbox_bytes_max(outbox_bytes_max);
     }
 
-    /// Figures of this moment.
+    /// Returns the current statistics.
     pub fn figures(&self) -> NodeFigures {
         let driver = self.driver.borrow();
         NodeFigures {
@@ -162,10 +163,11 @@ impl Host {
         }
     }
 
-    /// Ends turns for ever: whenever something was fed, a storage thread has finished, or a deadline has come.
+    /// Runs the event loop forever. An iteration ends whenever an input was delivered, a storage thread has finished or
+    /// a deadline has passed.
     ///
     /// # Errors
-    /// [`Failure`] of the storage. Nothing was acknowledged since, and nothing may be.
+    /// Returns the storage [`Failure`]. Nothing has been acknowledged since the failure, and nothing may be.
     pub async fn run(&self) -> Result<(), Failure> {
         let clock = self.driver.borrow().clock;
         let mut alarm = pin!(tokio::time::sleep_until(tokio::time::Instant::now()));
@@ -183,7 +185,8 @@ impl Host {
                 self.driver.borrow_mut().woken_late(set_for);
             }
             let wake_at = self.driver.borrow_mut().end_turn()?;
-            // An alarm that is early does no harm, and moving it on every turn would cost more than waking once.
+            // A timer that fires early is harmless, and resetting it in every iteration would cost more than one extra
+            // wakeup.
             if wake_at < set_for || alarm.is_elapsed() {
                 set_for = wake_at;
                 alarm.as_mut().reset(clock.to_std(wake_at).into());
@@ -191,9 +194,11 @@ impl Host {
         }
     }
 
-    /// Stops taking requests; resolves when those that were taken are answered and written, or never. A node that leads the
-    /// configuration log has somebody else lead first, if there is anybody who can: otherwise nothing could be decided until the
-    /// others had noticed that it is gone.
+    /// Stops accepting requests, and resolves once all accepted ones have been answered and the replies written. It has
+    /// no timeout of its own.
+    ///
+    /// A Raft leader first transfers leadership if another voter can take over. Otherwise no change could be committed
+    /// until the others detected that it is gone.
     pub async fn drain(&self) {
         self.draining.set(true);
         let waits_until = {
@@ -209,10 +214,10 @@ impl Host {
         }
     }
 
-    /// Writes what the next start would otherwise have to replay.
+    /// Flushes the data that the next start would otherwise have to replay from the WAL.
     ///
     /// # Errors
-    /// [`Failure`]: the next start replays the log instead.
+    /// Returns the storage [`Failure`]. The next start then replays the WAL.
     pub fn flush_storage(&self) -> Result<(), Failure> {
         let driver = &mut *self.driver.borrow_mut();
         if driver.failed { Ok(()) } else { driver.engine.flush_all() }
@@ -259,8 +264,8 @@ impl Host {
         stream
     }
 
-    /// These are the members that the configuration of this node names; changes of the cluster may know better. `applicant`: what
-    /// this node says of itself, if it has to ask to be let in.
+    /// Sets the members listed in this node's configuration. Committed membership changes take precedence over them.
+    /// `applicant` describes this node in case it has to send a join request.
     pub fn set_members(&self, mut members: Vec<MemberView>, applicant: &Applicant) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_turn(&self.wakeup);
@@ -294,8 +299,8 @@ impl PeerHost for Host {
         }
     }
 
-    /// The kernel closes the connections of a process that has died: whoever waits for it in a chain need not wait for silence.
-    /// One that is back within a moment has harmed nothing.
+    /// Reports a closed peer connection immediately. The kernel closes the connections of a dead process, so a chain
+    /// waiting for that peer need not wait for a timeout. A peer that reconnects right away causes no harm.
     fn lost(&self, peer: NodeId) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_turn(&self.wakeup);
@@ -313,7 +318,7 @@ impl PeerHost for Host {
 
     fn on_heartbeat(&self, peer: NodeId, wall: Option<(Duration, WallTime)>) {
         let driver = &mut *self.driver.borrow_mut();
-        // An answer may wait to be written.
+        // A heartbeat reply may be waiting to be written.
         driver.begin_turn(&self.wakeup);
         if let Some((within, wall)) = wall {
             driver.feed(Input::PeerWall { peer, within, wall });

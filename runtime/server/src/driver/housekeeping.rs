@@ -1,4 +1,5 @@
-//! What a driver looks at once a second: who is silent, which sessions wait too long, and the figures of the node.
+//! The driver's once-per-second tasks: peer heartbeats, session timeouts, automatic replacement of members, and
+//! metrics.
 
 use quorate_console::{info, warn};
 use quorate_core::Standing;
@@ -14,11 +15,11 @@ use crate::view::Figures;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Driver {
-    /// Lets every peer know that this node lives, and sees who does not say so any more.
+    /// Sends a heartbeat to every peer and reports the peers whose heartbeats have stopped.
     fn watch_peers(&mut self) {
         for (peer, state) in self.peers.beat() {
             if state == PeerState::Silent {
-                warn!(ev = "peer.silent", peer = %peer, "connected, but not a byte has come for {SILENT_AFTER} s");
+                warn!(ev = "peer.silent", peer = %peer, "peer is connected but has sent nothing for {SILENT_AFTER} s");
             }
             self.feed(Input::PeerLost { peer });
         }
@@ -26,7 +27,8 @@ impl Driver {
         self.cluster.set_awaited(self.node.awaited());
         self.cluster.set_standing(self.node.standing());
         let health = self.cluster.metrics.health();
-        // Not in the first second: a start meets its peers one after the other. And who has hung up knows nothing of them.
+        // Skip the first second, while connections to peers are still being established. A refused node has
+        // disconnected and knows nothing about its peers.
         if self.now.monotonic >= Instant::ZERO + INTERVAL && !health.is_refused {
             self.told.health(&health);
         }
@@ -40,20 +42,25 @@ impl Driver {
         }
         let names: Vec<String> = mismatched.iter().map(|member| self.cluster.view().name_of(*member)).collect();
         if names.is_empty() {
-            info!(ev = "lease.settings", "all members have this node's timeouts.lease and timeouts.election again");
+            info!(
+                ev = "lease.settings",
+                "all members have the same timeouts.lease and timeouts.election as this node again"
+            );
         } else {
             warn!(
                 ev = "lease.settings",
-                "members with another timeouts.lease or timeouts.election, or on release 0.1.0: {}; reads of chain keys may \
-                 take an extra round trip until all are equal",
+                "members with a different timeouts.lease or timeouts.election, or on release 0.1.0: {}; reads of \
+                 chain keys may take an extra round trip until all values match",
                 names.join(", ")
             );
         }
         self.lease_mismatches = mismatched;
     }
 
-    /// Gives members their places back whose disks were lost. What serves at a member's address is that member, so its old life is
-    /// nowhere else. One node decides that, which a majority follows; and what it proposes they have to agree to.
+    /// Readmits a member that has lost its disk, once `cluster.replace_after` has passed.
+    ///
+    /// The node that answers at a member's address is taken to be that member, so its old incarnation cannot be running
+    /// elsewhere. Only the Raft leader proposes this, and a majority must commit the proposal.
     fn replace_lost(&mut self) {
         let after = std::time::Duration::from_micros(self.replace_after.as_micros());
         let view = self.cluster.view();
@@ -68,7 +75,7 @@ impl Driver {
         let health = self.cluster.metrics.health();
         let Some(name) = health.members.iter().find(waits).map(|member| member.name.clone()) else { return };
         if let Some(change) = self.cluster.admitting(&name) {
-            info!(ev = "member.replace", peer = %name, "a member has lost its disk, and gets its place back");
+            info!(ev = "member.replace", peer = %name, "member has lost its disk; readmitting it automatically");
             self.feed(Input::Propose { change });
         }
     }

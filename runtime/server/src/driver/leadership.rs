@@ -1,23 +1,23 @@
-//! Who leads the configuration log, for the log and the metrics.
+//! Reports Raft leader changes to the log and the metrics.
 //!
-//! Every voter tells what it sees, and not the leader alone: the log of one that has died is nobody's to read.
+//! Every voter logs what it observes, not only the leader, because the log of a dead leader may be unavailable.
 
 use quorate_console::{info, warn};
 use quorate_core::types::id::{NodeId, Term};
 
 use crate::view::Cluster;
 
-/// See the module's page.
+/// Tracks the leader as seen by this node.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
-    /// Who leads, and in which term.
+    /// The current term and its leader, if known.
     known: Option<(Term, NodeId)>,
-    /// The newest term whose leader was counted.
+    /// The latest term whose leader was counted in the leader change metric.
     counted: Term,
 }
 
 impl Leadership {
-    /// This is what the node knows now.
+    /// Reports the term and leader that the node currently knows.
     pub(super) fn observe(&mut self, (term, leader): (Term, Option<NodeId>), cluster: &Cluster) {
         let known = leader.map(|leader| (term, leader));
         if known == self.known {
@@ -25,11 +25,11 @@ impl Leadership {
         }
         let view = cluster.view();
         if let Some((term, before)) = std::mem::replace(&mut self.known, known) {
-            warn!(ev = "leader.lost", %term, "{} no longer leads the configuration log, as seen from here", view.name_of(before));
+            warn!(ev = "leader.lost", %term, "this node no longer sees {} as the Raft leader", view.name_of(before));
         }
         if let Some(leader) = leader {
-            info!(ev = "leader.elected", %term, "{} leads the configuration log", view.name_of(leader));
-            // One that was out of earshot for a while is no new one.
+            info!(ev = "leader.elected", %term, "{} is the Raft leader", view.name_of(leader));
+            // A leader that was only unreachable for a while is not a new leader.
             if std::mem::replace(&mut self.counted, term) != term {
                 cluster.metrics.leader_changes.inc();
             }

@@ -1,4 +1,5 @@
-//! Members that come and go: what the node says of its configuration reaches peers, sessions and figures.
+//! Membership changes: propagates the node's configuration and identity notices to peer connections, client sessions
+//! and metrics.
 
 use quorate_console::warn;
 use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
@@ -8,15 +9,15 @@ use crate::join_request::Applicant;
 use crate::view::MemberView;
 
 impl Driver {
-    /// The node acts under another configuration: who is a member, and who keeps what.
+    /// Handles a change of the cluster configuration: of the members, or of replica placement.
     pub(super) fn configured(&mut self, notice: &ConfigurationNotice) {
         if let Some(state) = self.node.cluster() {
             self.changes.observe(state, &self.cluster);
-            // Before the members change: the id that is offered to the next newcomer follows from the state.
+            // Update the state before the members, because the id offered to the next joining node is derived from it.
             self.cluster.set_state(state.clone());
         }
         match notice {
-            // Whoever has left is still there, to say so.
+            // A removed node stays in its own member list, so that it can report its removal.
             ConfigurationNotice::Member { node, present: false, .. } if *node == self.peers.me() => {}
             ConfigurationNotice::Member { node, address, present } => {
                 let mut members = self.cluster.view().members().to_vec();
@@ -25,7 +26,7 @@ impl Driver {
                     (_, Some(at)) if !present => drop(members.remove(at)),
                     (Some(view), Some(at)) => members[at] = view,
                     (Some(view), None) if *present => members.push(view),
-                    // A founder keeps the address that this node's own configuration gives it.
+                    // A bootstrap member keeps the address from this node's own configuration.
                     (None, _) | (Some(_), None) => return,
                 }
                 self.set_members(members);
@@ -45,7 +46,7 @@ impl Driver {
         self.peers.set_invitation(self.cluster.view().invitation().encode());
     }
 
-    /// Somebody asks to be let in, or this node need not ask any more.
+    /// Handles an identity notice: another node has sent a join request, or this node has been admitted.
     pub(super) fn identified(&mut self, notice: IdentityNotice) {
         self.cluster.set_standing(self.node.standing());
         match notice {
@@ -57,12 +58,11 @@ impl Driver {
                 let view = self.cluster.view();
                 match (view.member(node), Applicant::read(&card)) {
                     (Some(MemberView { name, .. }), _) => {
-                        warn!(ev = "node.asks", peer = %node, life = %incarnation, "a node without its data asks for the \
-                              place of {name}; to give it that: quorate cluster replace {name}");
+                        warn!(ev = "node.asks", peer = %node, life = %incarnation, "a node with no data asks to replace member {name}; to allow it, run quorate cluster \
+                             replace {name}");
                     }
                     (None, Some(Applicant { name, peer: address, .. })) => {
-                        warn!(ev = "node.asks", peer = %node, life = %incarnation, address, "{name} asks to become a \
-                              member; to let it in: quorate cluster add {name}");
+                        warn!(ev = "node.asks", peer = %node, life = %incarnation, address, "{name} asks to join the cluster; to admit it, run quorate cluster add {name}");
                     }
                     (None, None) => {}
                 }

@@ -1,22 +1,22 @@
-//! The driver: the one place where a real node is fed, and where its effects are carried out.
+//! The event loop of a real node: delivers inputs to the `Node` state machine and executes its effects.
 //!
-//! A switchboard with one operator. Calls come in on many lines; the operator takes from each lit line once, says
-//! everything to the node in one go, then plugs all answers: peers first, because they start to work (and to sync) the
-//! sooner, then clients, then the disk. That round is a *turn*.
+//! In one iteration, each readable connection is read once and its messages are passed to the node. The output is then
+//! flushed in batches: first to peers, so that they can start working and syncing as early as possible, then to
+//! clients, then to the disk.
 //!
 //! ```text
-//! tasks of connections:   read once -> decode -> Node::handle -> effects: outboxes, sessions, log
-//! the turn's end:         ends of storage -> timers -> one write per dirty peer -> one write per dirty client
-//!                         -> one group commit (inline when few records wait, else on the sync thread) -> again
+//! connection tasks:   read once -> decode -> Node::handle -> effects: outboxes, sessions, WAL
+//! end of iteration:   storage completions -> timers -> one write per dirty peer -> one write per dirty client
+//!                     -> one group commit (inline if few records are pending, else on the sync thread) -> repeat
 //! ```
 //!
-//! Everything runs on one thread, in local tasks over one [`Host`]: nothing is locked, and per message there is no task,
-//! no channel and no allocation beyond the message itself. Tasks woken by one look at the sockets run before the turn's
-//! end does, since that one is woken by the first of them and queues behind the rest.
+//! Everything runs on one thread, in local tasks that share one [`Host`]. There are no locks, and a message needs no
+//! task, no channel and no allocation beyond the message itself. All tasks woken by one poll of the sockets run before
+//! the iteration ends, because the first of them wakes the task that ends it, which then queues behind the rest.
 //!
-//! What storage ends at once (a read) comes back to the node through a queue, never by recursion. The clock is read for
-//! each input, after the input is there ([`clock`]). After a failure of the disk nothing is fed, sent or answered any more: the process ends, and the node
-//! recovers from what its disk remembers.
+//! Storage operations that complete immediately (reads) return to the node through a queue, never by recursion. The
+//! clock is read for each input, after the input has arrived (see [`clock`]). After a disk failure nothing more is
+//! delivered, sent or answered: the process exits, and the node recovers from its durable state.
 
 mod accept;
 mod admission;
@@ -65,45 +65,45 @@ use replica_requests::Questions;
 use scans::Listings;
 use stalls::Stalls;
 
-/// What the driver lets other threads see.
+/// The event loop's progress counter, readable from other threads.
 #[derive(Debug, Default)]
 pub struct Pulse {
-    /// Turns that have ended: whoever sees it stand still for long knows that the driver hangs.
+    /// Completed iterations. If the count stops increasing for long, the event loop is stuck.
     turns: AtomicU64,
 }
 
 impl Pulse {
-    /// Turns that have ended so far. At least one a second while the driver lives.
+    /// Returns the number of completed iterations. A running event loop completes at least one per second.
     pub fn turns(&self) -> u64 {
         self.turns.load(Ordering::Relaxed)
     }
 }
 
-/// A node's figures at one moment.
+/// A snapshot of a node's statistics.
 #[derive(Clone, Debug)]
 pub struct NodeFigures {
-    /// What the node may do.
+    /// The node's membership status.
     pub standing: Standing,
-    /// Traffic with peers.
+    /// Peer traffic counters.
     pub peers: PeerCounters,
-    /// The log and the tree.
+    /// WAL and LSM tree statistics.
     pub storage: StorageFigures,
-    /// Client connections.
+    /// Number of client connections.
     pub clients: usize,
-    /// Client requests at work.
+    /// Number of client requests in flight.
     pub in_flight: usize,
-    /// Turns so far.
+    /// Number of event loop iterations so far.
     pub turns: u64,
-    /// Inputs so far.
+    /// Number of inputs delivered so far.
     pub inputs: u64,
 }
 
-/// The node and all that serves it. See the module's page.
+/// The node together with its storage, connections and event loop state. See the module documentation.
 struct Driver {
     clock: Clock,
-    /// The newest reading.
+    /// The latest clock reading.
     now: Now,
-    /// A turn has begun, and its end is on the way.
+    /// Whether an iteration has begun and its end is scheduled.
     in_turn: bool,
     turn_began: Instant,
     pace: Pace,
@@ -116,10 +116,10 @@ struct Driver {
     cluster: Rc<Cluster>,
     effects: Effects,
     recorder: Option<Recorder>,
-    /// Storage operations that have ended and the node does not know yet.
+    /// Completed storage operations that have not been delivered to the node yet.
     ended: Vec<(StoreToken, StoreOutcome)>,
     ended_at_once: VecDeque<(StoreToken, StoreOutcome)>,
-    /// Calls that a session made while the node was answering another.
+    /// Follow-up calls that a session made while the node was answering another call.
     further: VecDeque<(CallId, CallRequest)>,
     scratch: Vec<SessionCall>,
     last_commit: Instant,
@@ -127,11 +127,11 @@ struct Driver {
     log_bytes_seen: u64,
     inputs: u64,
     failed: bool,
-    /// It is about to stop, and leads.
+    /// Whether to start a leadership transfer, because this node is the leader and is shutting down.
     hands_over: bool,
-    /// After how long a member that has lost its disk gets its place back by itself; never, if zero.
+    /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.
     replace_after: Duration,
-    /// The members that were last logged as having other lease settings.
+    /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
     told: Told,
     changes: Changes,

@@ -1,8 +1,8 @@
-//! What other homes are asked for clients of this node, and how long each takes to answer.
+//! Per-replica request metrics: counts and times the requests that this node sends to other replicas as a coordinator.
 //!
-//! The node keeps no times of its homes, but its questions go out here and the answers come in, and both name their round. What
-//! has not been answered when the coordinator goes on to its next phase, or to its next request in the same slot, counts as
-//! late. Slots are taken again soon, so the table is no longer than the most requests that were ever under way at once.
+//! The node does not time its replicas, but all requests and replies pass through the driver, and both carry their
+//! round. A request counts as late if it is unanswered when the coordinator starts its next phase, or its next request
+//! in the same slot. Slots are reused quickly, so the table never exceeds the peak number of concurrent requests.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,38 +14,38 @@ use quorate_core::types::time::Instant;
 use crate::observe::metrics::{HomeFigures, HomeOp, HomeResult};
 use crate::view::Cluster;
 
-/// One phase of a request.
+/// One phase of a coordinated request.
 #[derive(Debug)]
 struct Question {
     round: Round,
     op: HomeOp,
     since: Instant,
-    /// Who has not answered.
+    /// The replicas that have not replied yet.
     open: Vec<NodeId>,
 }
 
-/// See the module's page.
+/// Matches replica replies to requests and updates the metrics. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct Questions {
-    /// By the slots of their requests.
+    /// The latest phase of each request, indexed by the request's slot.
     asked: Vec<Option<Question>>,
     figures: BTreeMap<NodeId, HomeFigures>,
 }
 
 impl Questions {
-    /// A message leaves.
+    /// Records an outgoing message.
     pub(super) fn on_send(&mut self, to: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
         let Body::Replica(request) = body else { return };
         let (op, by_way) = match request {
             ReplicaRequest::Query { .. } => (HomeOp::Query, &[][..]),
             ReplicaRequest::Store { route: Route::Direct, .. } => (HomeOp::Store, &[][..]),
             ReplicaRequest::Store { route: Route::HandOn(homes), .. } => (HomeOp::Store, &homes[..]),
-            // Its coordinator waits for the answer.
+            // A relayed write: the original coordinator waits for the reply, not this node.
             ReplicaRequest::Store { route: Route::HandedOn { .. }, .. } => return,
         };
         let round = request.round();
         if round.phase == 0 {
-            // Nobody does.
+            // No coordinator waits for a reply to phase 0.
             return;
         }
         let slot = round.request.slot as usize;
@@ -62,14 +62,14 @@ impl Questions {
             (question.round, question.op, question.since) = (round, op, now);
         }
         for &home in std::iter::once(&to).chain(by_way) {
-            // Who is asked once more was asked when he was asked first.
+            // A resend does not restart the timer.
             if !question.open.contains(&home) {
                 question.open.push(home);
             }
         }
     }
 
-    /// A message has arrived.
+    /// Records an incoming message.
     pub(super) fn on_message(&mut self, from: NodeId, body: &Body, now: Instant, cluster: &Cluster) {
         let Body::ReplicaReply(reply) = body else { return };
         let round = reply.round();
@@ -88,13 +88,13 @@ impl Questions {
         );
     }
 
-    /// Members came or went: whoever comes back under a name is counted anew.
+    /// Drops the cached metric handles after a membership change, so that a member that reuses a name gets new series.
     pub(super) fn on_members(&mut self) {
         self.figures.clear();
     }
 }
 
-/// The figures of a home, unless it is no member any more.
+/// Returns the metric handles of a replica, or `None` if it is no longer a member.
 fn figures<'f>(
     known: &'f mut BTreeMap<NodeId, HomeFigures>,
     home: NodeId,
@@ -163,7 +163,7 @@ mod tests {
         ask(&mut questions, 3, round(1, 1), 0);
         hear(&mut questions, 2, found(round(1, 1)), 2);
         hear(&mut questions, 2, found(round(1, 1)), 3);
-        // Asked once more, it is still one question, and as old as it is.
+        // A resend is the same request and keeps its original start time.
         ask(&mut questions, 3, round(1, 1), 250);
         hear(&mut questions, 3, found(round(1, 1)), 300);
         ask(&mut questions, 2, round(1, 2), 300);

@@ -1,12 +1,14 @@
-//! Which keys this node keeps, and which homes have missed something of one: what `SCAN` and `Q.MISSED` ask for, piece by piece.
+//! Paged storage scans behind `SCAN` (the keys stored on this node) and `Q.MISSED` (the replicas that missed a write of
+//! a key).
 //!
-//! Partition after partition is read as it stands on the disk, by the thread that reads for everybody. A cursor names a partition and a
-//! bookmark; the key behind which the next answer goes on stands here, under that bookmark, until others have taken its place. Who comes
-//! back after that begins the partition again: so a key may be told twice, and none is left out that was there all the time.
+//! Partitions are read one after another, as they are on disk, by the shared reader thread. A cursor encodes a
+//! partition and a bookmark. This module maps the bookmark to the key after which the next reply continues, until newer
+//! bookmarks evict it. A client that returns with an evicted bookmark restarts the partition. A key may therefore be
+//! returned twice, but a key that existed throughout the scan is never omitted.
 //!
 //! A replica that is not in sync fails the request. One that is in sync may still lack the latest writes.
 //!
-//! State: requests under way, and the last bookmarks.
+//! State: the requests in progress and the most recent bookmarks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,11 +24,11 @@ use super::Driver;
 use super::callers::Caller;
 use crate::resp::{Listed, Wanted, matches};
 
-/// Bytes of rows that are read at a time.
+/// Bytes of rows per storage read.
 const PIECE_BYTES: u32 = 256 << 10;
-/// Bytes of keys in one answer.
+/// Maximum bytes of keys in one reply.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Partitions that one request may look into.
+/// Maximum number of partitions that one request scans.
 const PARTITIONS_MAX: u32 = 256;
 const BOOKMARKS: usize = 1_024;
 
@@ -39,12 +41,12 @@ pub(super) struct Listings {
     last_bookmark: u32,
 }
 
-/// One request.
+/// A `SCAN` request in progress.
 #[derive(Debug)]
 pub(super) struct Listing {
     call: CallId,
     wanted: Wanted,
-    /// Which partition of all, and behind which key.
+    /// Index of the current partition among all partitions. `after` is the key after which reading continues.
     pub(super) place: u32,
     after: Option<Bytes>,
     /// Chain updates that were not in the stored rows when the current read began, and whether each key exists.
@@ -54,7 +56,7 @@ pub(super) struct Listing {
     bytes: usize,
 }
 
-/// Who has missed something of a key, as the notes of its partition say.
+/// A `Q.MISSED` request in progress: scans the key-only hints of the key's partition for replicas that missed a write.
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) call: CallId,
@@ -64,7 +66,7 @@ pub(super) struct Search {
     pub(super) homes: Vec<NodeId>,
 }
 
-/// How far a request is after some rows were read.
+/// The state of a request after a storage read has completed.
 #[derive(Debug)]
 pub(super) enum Progress {
     InKeys(Listing),
@@ -80,7 +82,7 @@ impl Listings {
         Listing { call, wanted, place, after, unapplied: BTreeMap::new(), looked_into: 0, keys: Vec::new(), bytes: 0 }
     }
 
-    /// Reads on in a partition.
+    /// Returns the storage operation that reads the next page of a partition.
     pub(super) fn read(&mut self, listing: Listing, range: RowRange) -> (StoreToken, StoreOp) {
         self.begun += 1;
         let op = StoreOp::Scan { range, after: listing.after.clone(), bytes_max: PIECE_BYTES };
@@ -88,7 +90,7 @@ impl Listings {
         (StoreToken { owner: Owner::Host, number: self.begun }, op)
     }
 
-    /// Reads on among notes.
+    /// Returns the storage operation that reads the next page of hints.
     pub(super) fn ask(&mut self, search: Search) -> (StoreToken, StoreOp) {
         self.begun += 1;
         let op = StoreOp::Scan { range: search.range, after: search.after.clone(), bytes_max: PIECE_BYTES };
@@ -96,7 +98,7 @@ impl Listings {
         (StoreToken { owner: Owner::Host, number: self.begun }, op)
     }
 
-    /// Some rows were read.
+    /// Processes a completed storage read.
     pub(super) fn read_some(&mut self, token: StoreToken, outcome: StoreOutcome, wall: WallTime) -> Progress {
         if let Some(search) = self.searches.remove(&token.number) {
             return search.go_on(outcome);
@@ -107,14 +109,15 @@ impl Listings {
         }
     }
 
-    /// Gives the request back, to read on; or the call and its answer.
+    /// Adds a page of rows to a listing. Returns `Ok` with the listing if it needs more rows, or `Err` with the call
+    /// and its reply.
     fn list_some(
         &mut self,
         token: StoreToken,
         outcome: StoreOutcome,
         wall: WallTime,
     ) -> Result<Listing, (CallId, Listed)> {
-        let mut listing = self.open.remove(&token.number).expect("storage ends what was asked for, once");
+        let mut listing = self.open.remove(&token.number).expect("storage completes each submitted read exactly once");
         let StoreOutcome::Scanned { rows, resume, .. } = outcome else {
             return Err((listing.call, Listed::Unreadable));
         };
@@ -141,7 +144,7 @@ impl Listings {
         if listing.looked_into >= PARTITIONS_MAX { Err(self.answer(listing)) } else { Ok(listing) }
     }
 
-    /// What was found, and where to go on.
+    /// Builds the reply: the keys found so far and the cursor from which to continue.
     fn answer(&mut self, listing: Listing) -> (CallId, Listed) {
         let Listing { call, place, after, keys, .. } = listing;
         let mut bookmark = 0;
@@ -161,7 +164,7 @@ impl Listing {
         self.looked_into += 1;
     }
 
-    /// There is no further partition.
+    /// Builds the final reply, after the last partition.
     pub(super) fn end(self) -> (CallId, Listed) {
         (self.call, Listed::Keys { cursor: 0, keys: self.keys })
     }
@@ -188,7 +191,7 @@ impl Driver {
             let reason = format!("this node has no in-sync replica of partition {}", partition.0);
             return self.refuse_listing(listing.call, &reason);
         };
-        // The bookmark belongs to a partition that has moved away since.
+        // The bookmark belongs to a partition that has since moved to another node.
         if place as u32 != listing.place {
             listing.after = None;
         }
@@ -203,7 +206,7 @@ impl Driver {
         self.clients.listed(id, call.sequence, Err(error));
     }
 
-    /// Asks storage for rows that somebody wants to know of.
+    /// Submits a storage read on behalf of a listing or hint search.
     fn read(&mut self, (token, op): (StoreToken, StoreOp)) {
         if let Some(outcome) = self.engine.submit(token, op) {
             self.ended_at_once.push_back((token, outcome));
@@ -215,7 +218,7 @@ impl Driver {
         self.clients.listed(id, call.sequence, Ok(listed));
     }
 
-    /// Looks among the notes of a key's partition.
+    /// Starts a search of the hints in the partition of `key`.
     pub(super) fn search(&mut self, call: CallId, key: Key) {
         let place = self.node.cluster().and_then(|cluster| cluster.place(&key));
         let Some((group, partition)) = place.map(|place| (place.group, place.partition)) else {
@@ -226,7 +229,7 @@ impl Driver {
         self.read(asked);
     }
 
-    /// Storage has read some rows.
+    /// Continues the listing or hint search whose storage read has completed.
     pub(super) fn listed_some(&mut self, token: StoreToken, outcome: StoreOutcome) {
         match self.listings.read_some(token, outcome, self.now.wall) {
             Progress::InKeys(listing) => self.list(listing),
@@ -249,14 +252,16 @@ impl Search {
         if self.after.is_some() {
             return Progress::InNotes(self);
         }
-        // One that lacks a value which stands here among the data may lack another that is kept in its place.
+        // A replica can appear twice: it may have missed both a value in the regular data and one held for it as a
+        // fallback.
         self.homes.sort_unstable();
         self.homes.dedup();
         Progress::Done(self.call, Listed::Missed(self.homes))
     }
 }
 
-/// Whether a row holds a value that has not ended. Of several the others may go on.
+/// Returns whether a row holds a live value: not deleted and not expired. Expiry is ignored for siblings, since the
+/// others may outlive an expired one.
 fn is_there(value: &RowValue, wall: WallTime) -> bool {
     match value.record() {
         Some(record @ Record::Stamped(_)) => {

@@ -1,44 +1,44 @@
-//! Moments in which nothing moved: seen, counted and told with their cause, since all that a client sees of them is a
-//! request that ran out of time.
+//! Stall detection: counts and logs disk and event loop stalls with their cause, because a client sees them only as
+//! timeouts.
 
 use quorate_console::warn;
 use quorate_core::types::time::{Duration, Instant};
 
 use crate::observe::metrics::{Metrics, StallCause};
 
-/// From here on something stands still. A healthy disk syncs a hundred times faster.
+/// Minimum delay that counts as a stall. A healthy disk syncs a hundred times faster.
 const STALL: Duration = Duration::from_millis(250);
-/// A sync that is not over by now is told of while it lasts.
+/// A sync that has been running for this long is logged before it completes.
 const HANGS: Duration = Duration::from_secs(1);
-/// Stalls of one cause are told this often at most; all are counted.
+/// Minimum interval between log lines for one cause. Every stall is still counted.
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Remembers what was told.
+/// Counts stalls and rate-limits their log lines.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
     told: [Option<Instant>; StallCause::ALL.len()],
-    /// The longest lag since [`Self::lag_max`] was last asked.
+    /// The longest lag since the last call to [`Self::lag_max`].
     lag: Duration,
 }
 
 impl Stalls {
-    /// The node's thread came back so much later than it wanted to.
+    /// Records that the node's thread woke up `late` after its deadline.
     pub(super) fn on_lag(&mut self, now: Instant, late: Duration, metrics: &Metrics) {
         self.lag = self.lag.max(late);
         self.note(now, StallCause::Thread, late, metrics);
     }
 
-    /// The slowest sync of the log that has ended lately, and how long the one under way has taken.
+    /// Records the slowest recently completed WAL sync, and the duration so far of the sync in progress.
     pub(super) fn on_syncs(&mut self, now: Instant, slowest: Duration, under_way: Duration, metrics: &Metrics) {
         self.note(now, StallCause::Disk, slowest, metrics);
-        // Counted when it ends; a disk that hangs is told of before.
+        // A stall is counted when it ends, but a hung disk must be logged before that.
         if under_way >= HANGS && self.is_due(now, StallCause::Disk) {
             let ms = under_way.as_micros() / 1_000;
-            warn!(ev = "disk.slow", ms, "the disk has been syncing the log for {ms} ms; writes wait for it");
+            warn!(ev = "disk.slow", ms, "a WAL sync has been running for {ms} ms; writes are waiting for it");
         }
     }
 
-    /// The longest lag since the last time.
+    /// Returns the longest lag since the last call, and resets it.
     pub(super) fn lag_max(&mut self) -> Duration {
         std::mem::take(&mut self.lag)
     }
@@ -54,10 +54,13 @@ impl Stalls {
         let ms = lasted.as_micros() / 1_000;
         match cause {
             StallCause::Disk => {
-                warn!(ev = "disk.slow", ms, "the disk took {ms} ms to sync the log; writes waited for it")
+                warn!(ev = "disk.slow", ms, "a WAL sync took {ms} ms; writes were delayed")
             }
             StallCause::Thread => {
-                warn!(ev = "node.slow", ms, "the node stood still for {ms} ms: the machine is busy, or it was stopped");
+                warn!(
+                    ev = "node.slow",
+                    ms, "the event loop stalled for {ms} ms: the machine is overloaded, or the process was paused"
+                );
             }
         }
     }

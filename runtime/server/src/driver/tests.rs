@@ -1,4 +1,4 @@
-//! What a node says and knows, as its log and its metrics tell it.
+//! Tests of the log lines and metrics that the driver derives from a node's notices and state.
 
 use std::sync::Arc;
 
@@ -27,14 +27,14 @@ fn cluster() -> Cluster {
     Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")))
 }
 
-/// What is logged meanwhile: each event with its text.
+/// Runs `work` and returns the lines it logged, each as `event: text`.
 fn logged(work: impl FnOnce()) -> Vec<String> {
     let tail: &'static LogTail = Box::leak(Box::default());
     tracing::subscriber::with_default(tracing_subscriber::registry().with(tail), work);
     tail.lines().into_iter().map(|line| format!("{}: {}", line.event, line.text)).collect()
 }
 
-/// The names of the events that these notices are logged as.
+/// Returns the `ev` values of the log lines that `notices` produce.
 fn events_of(notices: impl IntoIterator<Item = Notice>, cluster: &Cluster) -> Vec<String> {
     let (mut told, now) =
         (Told::default(), Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(1_700_000_000_000_000) });
@@ -140,12 +140,12 @@ fn steps_of_partitions_are_logged_together_and_members_at_once() {
     let expected = [
         "epoch.change: fir is to leave  epoch=2",
         "epoch.change: 12 partitions began to move; 12 partitions finished moving  epoch=26  changes=24",
-        "move.start: partitions begin to move to other members  partitions=12",
-        "move.done: partitions have reached their new homes  partitions=12  pending=0",
+        "move.start: partition moves started  partitions=12",
+        "move.done: partition moves completed  partitions=12  pending=0",
         "epoch.change: fir left  epoch=27",
-        "peer.left: fir is no member any more",
+        "peer.left: fir has left the cluster",
     ];
     assert_eq!(lines, expected);
-    assert_eq!(cluster.metrics.epochs.changes().len(), 26, "the history has each by itself");
+    assert_eq!(cluster.metrics.epochs.changes().len(), 26, "the history keeps each change separately");
     assert_served(&cluster, &[r#"quorate_peer_state_changes_total{to="left"} 1"#]);
 }

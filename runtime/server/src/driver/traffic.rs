@@ -1,4 +1,4 @@
-//! What members say to each other that serves no request, counted as it passes: gossip, and what fills new copies.
+//! Metrics for background traffic between members: gossip, and data streamed to new replicas.
 
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::message::{Body, ChainMessage, HintMessage};
@@ -7,7 +7,7 @@ use quorate_core::types::version::Record;
 
 use crate::observe::metrics::{Direction, Metrics};
 
-/// A message for `receiver` has come, or leaves.
+/// Counts an incoming or outgoing message addressed to `receiver`.
 pub(super) fn count(
     body: &Body,
     direction: Direction,
@@ -17,7 +17,7 @@ pub(super) fn count(
 ) {
     match body {
         Body::Membership(message) => drop(metrics.gossip_messages(message.kind(), direction).inc()),
-        // The same message brings a whole copy what it has missed.
+        // The same message also replays hints to in-sync replicas, which is not rebalancing.
         Body::Hint(HintMessage::Bring { key, record, .. })
             if cluster.is_some_and(|cluster| is_being_filled(cluster, key, receiver)) =>
         {

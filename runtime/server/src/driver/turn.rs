@@ -15,11 +15,13 @@ use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
 use crate::resp::{CallRequest, SessionCall};
 
-/// An idle log is marked after this long, so that damage to its newest records is seen as loss.
+/// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
+/// as data loss.
 const MARK_AFTER: Duration = Duration::from_millis(10);
 
 impl Driver {
-    /// Looks at the calendar, and sees to it that the turn ends behind everybody who is ready now.
+    /// Begins an iteration unless one is in progress: reads the wall clock, and schedules the iteration's end behind
+    /// all tasks that are ready now.
     pub(super) fn begin_turn(&mut self, wakeup: &Notify) {
         if !self.in_turn {
             self.in_turn = true;
@@ -30,15 +32,15 @@ impl Driver {
         }
     }
 
-    /// Lets clients know how much they may ask for.
+    /// Tells the client sessions how many more requests they may submit.
     pub(super) fn make_room(&self) {
         let requests = if self.node.has_room() { self.pace.requests() } else { 0 };
         self.clients.set_room(requests.saturating_sub(self.node.in_flight()));
         self.clients.set_sender(self.node.sender());
     }
 
-    /// The one place where the node is spoken to. The time is that of the delivery: however long ago the turn began, or
-    /// this process was stopped, what the node does now it does by the clock as it is now.
+    /// Delivers one input to the node. All inputs go through this function. The clock is read at delivery, so the node
+    /// acts on the current time even if the iteration began long ago or the process was paused.
     pub(super) fn feed(&mut self, input: Input) {
         if self.failed {
             return;
@@ -87,7 +89,7 @@ impl Driver {
         self.effects = effects;
     }
 
-    /// Brings an answer to whoever asked.
+    /// Delivers a response to the client that made the call.
     fn answer(&mut self, call: CallId, response: ClientResponse) {
         match Caller::of(call) {
             Caller::Resp(id) => {
@@ -103,7 +105,7 @@ impl Driver {
         self.further.extend(calls.into_iter().map(name));
     }
 
-    /// Feeds everything that came out of feeding, until nothing more does.
+    /// Delivers storage completions and follow-up calls until no new ones are produced.
     fn work_off(&mut self) {
         if !self.ended.is_empty() {
             self.cluster.set_keys(self.engine.keys());
@@ -141,7 +143,8 @@ impl Driver {
         self.feed(Input::Stored { token, outcome, synced });
     }
 
-    /// Ends the turn: everything that was fed takes effect. Returns when the next one must end at the latest.
+    /// Ends the iteration, so that all delivered inputs take effect. Returns the deadline for the end of the next
+    /// iteration.
     pub(super) fn end_turn(&mut self) -> Result<Instant, Failure> {
         if !self.in_turn {
             // Woken by a deadline or by a storage thread.
@@ -149,7 +152,7 @@ impl Driver {
             self.turn_began = self.clock.now().monotonic;
         }
         self.now = self.clock.now();
-        // Whatever is fed from here on is dealt with below.
+        // Inputs delivered from here on are handled below and need no new iteration.
         self.in_turn = true;
         let ended = self.finish();
         self.in_turn = false;
@@ -198,7 +201,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The alarm of that moment has gone off: by how much too late.
+    /// Records how late the timer set for `set_for` fired.
     pub(super) fn woken_late(&mut self, set_for: Instant) {
         let now = self.clock.now().monotonic;
         self.stalls.on_lag(now, now.since(set_for), &self.cluster.metrics);

@@ -1,11 +1,13 @@
-//! What the changes of the cluster did: the newest that this process has seen.
+//! History of the most recent configuration changes that this process has seen.
 //!
-//! Two pages of the land register, side by side. A change is told by what differs between the cluster before and after it, so one that
-//! did not fit shows as what it was, nothing; and a node that has missed many tells of them as one.
+//! Each change is described by the difference between the cluster states before and after it. A change that was
+//! rejected therefore shows as "nothing changed", and a node that missed several changes reports them as one.
 //!
-//! Keyspaces with other numbers of copies, and chains, have partitions of their own: each counts here by itself.
+//! Keyspaces with different replication factors, and chain keyspaces, have their own partitions, which are counted
+//! separately.
 //!
-//! State: at most [`CHANGES_MAX`] changes, in memory. Steps of partitions, which come by the hundred, do not push out who came and went.
+//! State: at most [`CHANGES_MAX`] changes, in memory. Partition steps, which come by the hundred, do not evict
+//! membership changes.
 
 use crate::observe::eviction::most_dispensable;
 use quorate_core::cluster::{ClusterState, Home, Replicas, Stage};
@@ -14,66 +16,66 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// So many changes are kept: about what it takes to replace a member of a cluster with 256 partitions.
+/// Maximum number of changes kept: about as many as it takes to replace a member in a cluster with 256 partitions.
 pub const CHANGES_MAX: usize = 256;
 
-/// The newest changes, the oldest first.
+/// The most recent configuration changes, oldest first.
 #[derive(Debug, Default)]
 pub struct Epochs(Mutex<VecDeque<EpochChange>>);
 
-/// What one change did, or several in a row.
+/// The effect of one configuration change, or of several consecutive ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochChange {
-    /// When this node began to act by it, as the log writes times.
+    /// The time at which this node applied the change, in the log's timestamp format.
     pub time: String,
-    /// The epoch before.
+    /// The epoch before the change.
     pub after: u64,
-    /// The epoch since.
+    /// The epoch after the change.
     pub epoch: u64,
-    /// The term of the configuration log, if a new leader has begun one with it.
+    /// The new Raft term, if a new leader began its term with this change.
     pub term: Option<u64>,
-    /// Who came or goes, by name.
+    /// The membership changes, by member name.
     pub members: Vec<(String, MemberChange)>,
-    /// Who votes since, if those are others than before.
+    /// The new voter set, if it changed.
     pub voters: Option<Vec<String>>,
-    /// What became of partitions.
+    /// The partition changes.
     pub steps: Steps,
 }
 
-/// What became of a member.
+/// A change to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// It was let in for the first time.
+    /// The member was admitted for the first time.
     Joined,
-    /// It has its place again, in a new life.
+    /// The member rejoined as a new incarnation.
     Replaced,
-    /// It hands over what it keeps.
+    /// The member is leaving and is handing over its partitions.
     Leaving,
-    /// It will not come back.
+    /// The member was declared permanently lost.
     Lost,
-    /// It is no member any more.
+    /// The member was removed.
     Left,
 }
 
-/// What became of partitions, counted.
+/// Counts of the partition and replica changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Steps {
-    /// Partitions that began to move to other members.
+    /// Partitions that started moving to other members.
     pub moves_begun: u64,
-    /// Partitions that have reached them.
+    /// Partitions whose move completed.
     pub moves_done: u64,
-    /// Partitions that stay where they were after all.
+    /// Partitions whose move was aborted.
     pub moves_aborted: u64,
-    /// Copies that count no more: they were lost, or left out of their chain.
+    /// Replicas that went out of sync because they were lost or removed from their chain.
     pub copies_out: u64,
-    /// Copies that began to catch up with their chain.
+    /// Replicas that started catching up with their chain.
     pub copies_joining: u64,
-    /// Copies that have come to count.
+    /// Replicas that became in sync.
     pub copies_counted: u64,
 }
 
 impl Epochs {
-    /// Keeps a change.
+    /// Records a change, evicting an older one if the history is full.
     pub fn push(&self, change: EpochChange) {
         let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         changes.push_back(change);
@@ -83,14 +85,14 @@ impl Epochs {
         }
     }
 
-    /// All that are kept.
+    /// Returns the recorded changes, oldest first.
     pub fn changes(&self) -> Vec<EpochChange> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 
 impl EpochChange {
-    /// What has led from one state of the cluster to a later one.
+    /// Computes the difference between a cluster state and a later one.
     pub fn between(before: &ClusterState, after: &ClusterState, time: String, name: impl Fn(NodeId) -> String) -> Self {
         assert!(before.epoch() < after.epoch());
         let nodes: BTreeSet<NodeId> = before.members().chain(after.members()).map(|member| member.id).collect();
@@ -112,12 +114,12 @@ impl EpochChange {
         }
     }
 
-    /// Whether it changes who is a member, or who votes.
+    /// Returns whether the change affects the membership or the voter set.
     pub fn concerns_members(&self) -> bool {
         !self.members.is_empty() || self.voters.is_some()
     }
 
-    /// This change and the next, as one.
+    /// Merges this change with the one that directly follows it.
     pub fn followed_by(self, next: Self) -> Self {
         assert_eq!(self.epoch, next.after);
         Self {
@@ -134,21 +136,21 @@ impl EpochChange {
 impl fmt::Display for EpochChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Steps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = self.steps;
-        let (partitions, copies) = (["partition", "partitions"], ["copy", "copies"]);
+        let (partitions, copies) = (["partition", "partitions"], ["replica", "replicas"]);
         let counted = [
-            (moves_begun, partitions, "began to move"),
+            (moves_begun, partitions, "started moving"),
             (moves_done, partitions, "finished moving"),
-            (moves_aborted, partitions, "gave up moving"),
-            (copies_out, copies, "ceased to count"),
-            (copies_joining, copies, "began to catch up"),
-            (copies_counted, copies, "came to count"),
+            (moves_aborted, partitions, "stopped moving (aborted)"),
+            (copies_out, copies, "went out of sync"),
+            (copies_joining, copies, "started catching up"),
+            (copies_counted, copies, "became in sync"),
         ];
         let steps = counted.into_iter().filter(|(count, ..)| *count > 0);
         let steps =
             steps.map(|(count, [one, many], what)| format!("{count} {} {what}", if count == 1 { one } else { many }));
         let members = self.members.iter().map(|(name, became)| format!("{name} {}", became.words()));
         let voters = self.voters.iter().map(|voters| format!("the voters are {}", voters.join(", ")));
-        let term = self.term.iter().map(|term| format!("a leader began term {term}"));
+        let term = self.term.iter().map(|term| format!("a new leader started term {term}"));
         let said: Vec<String> = term.chain(members).chain(voters).chain(steps).collect();
         if said.is_empty() { f.write_str("nothing changed") } else { f.write_str(&said.join("; ")) }
     }
@@ -166,7 +168,7 @@ impl MemberChange {
         }
     }
 
-    /// Its word for programs.
+    /// Returns the machine-readable name.
     pub fn label(self) -> &'static str {
         match self {
             Self::Joined => "joined",
@@ -180,16 +182,16 @@ impl MemberChange {
     fn words(self) -> &'static str {
         match self {
             Self::Joined => "joined",
-            Self::Replaced => "got its place again",
-            Self::Leaving => "is to leave",
-            Self::Lost => "is given up as lost",
+            Self::Replaced => "rejoined",
+            Self::Leaving => "is leaving",
+            Self::Lost => "was declared lost",
             Self::Left => "left",
         }
     }
 }
 
 impl Steps {
-    /// Those of one partition.
+    /// Computes the changes to one partition.
     fn of(before: Replicas<'_>, after: Replicas<'_>) -> Self {
         if before.epoch == after.epoch {
             return Self::default();
@@ -198,7 +200,7 @@ impl Steps {
         let has_moved = after.old_homes().any(|home| was(&home).is_none());
         let is_out = |home: &Home| !home.counted && was(home).is_some_and(|was| was.counted);
         let is_counted = |home: &Home| home.counted && was(home).is_some_and(|was| !was.counted);
-        // A chain takes a home back in by the steps of a move, with nobody new.
+        // A replica rejoins its chain through the same steps as a move, but without a new member.
         let joins = before.stage() == Stage::Settled && after.stage() == Stage::WriteBoth && !is_moving(after);
         Self {
             moves_begun: u64::from(is_moving(after) && (has_moved || !is_moving(before))),
@@ -222,7 +224,7 @@ impl Steps {
     }
 }
 
-/// Whether a partition is on its way to a member that has not kept it before.
+/// Returns whether a partition is moving to a member that is not yet one of its replicas.
 pub fn is_moving(replicas: Replicas<'_>) -> bool {
     replicas.newcomers().next().is_some()
 }
@@ -272,21 +274,21 @@ mod tests {
         let to = |homes: [u32; 3]| Step::WriteBoth { homes: homes.map(NodeId).to_vec() };
         let voters = state.voters()[..2].to_vec();
         for (change, expected) in [
-            (Change::Nothing, "a leader began term 1"),
+            (Change::Nothing, "a new leader started term 1"),
             (Change::Remove { node: NodeId(9) }, "nothing changed"),
-            (admit(3), "n3 got its place again; 32 copies ceased to count"),
-            (steps(PLAIN, 0..16, Step::Count { node: NodeId(3), life: Epoch(4) }), "16 copies came to count"),
-            (steps(CHAINS, 0..1, to([1, 2, 3])), "1 copy began to catch up"),
-            (steps(CHAINS, 0..1, Step::UseNew), "1 copy came to count"),
+            (admit(3), "n3 rejoined; 32 replicas went out of sync"),
+            (steps(PLAIN, 0..16, Step::Count { node: NodeId(3), life: Epoch(4) }), "16 replicas became in sync"),
+            (steps(CHAINS, 0..1, to([1, 2, 3])), "1 replica started catching up"),
+            (steps(CHAINS, 0..1, Step::UseNew), "1 replica became in sync"),
             (Change::Voters(voters), "the voters are n1, n2"),
             (admit(4), "n4 joined"),
-            (steps(PLAIN, 0..3, to([1, 2, 4])), "3 partitions began to move"),
+            (steps(PLAIN, 0..3, to([1, 2, 4])), "3 partitions started moving"),
             (steps(PLAIN, 0..2, Step::UseNew), "2 partitions finished moving"),
-            (steps(PLAIN, 2..3, Step::Abort), "1 partition gave up moving"),
+            (steps(PLAIN, 2..3, Step::Abort), "1 partition stopped moving (aborted)"),
             (admit(5), "n5 joined"),
-            (Change::Leave { node: NodeId(5), is_lost: false }, "n5 is to leave"),
+            (Change::Leave { node: NodeId(5), is_lost: false }, "n5 is leaving"),
             (Change::Remove { node: NodeId(5) }, "n5 left"),
-            (Change::Leave { node: NodeId(4), is_lost: true }, "n4 is given up as lost; 2 copies ceased to count"),
+            (Change::Leave { node: NodeId(4), is_lost: true }, "n4 was declared lost; 2 replicas went out of sync"),
         ] {
             assert_eq!(apply(&mut state, &change).to_string(), expected, "{change:?}");
         }

@@ -1,17 +1,17 @@
-//! What gives way in a short history that is full: the oldest entry of the kind that takes most room.
+//! Eviction policy for bounded histories: evicts the oldest entry of the most frequent kind.
 //!
-//! Were it the oldest of all, one burst would push out the rare entries that somebody will come looking for.
+//! Evicting the oldest entry overall would let a single burst push out the rare entries that an operator needs most.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// The place of the entry to drop; `entries` has the oldest first, and some at least.
+/// Returns the index of the entry to evict. `entries` must be non-empty and ordered oldest first.
 pub(crate) fn most_dispensable<'e, E, K: Ord>(entries: &'e VecDeque<E>, kind: impl Fn(&'e E) -> K) -> usize {
     let mut counts: BTreeMap<K, usize> = BTreeMap::new();
     for entry in entries {
         *counts.entry(kind(entry)).or_default() += 1;
     }
     let most = counts.values().max();
-    entries.iter().position(|entry| counts.get(&kind(entry)) == most).expect("there are entries")
+    entries.iter().position(|entry| counts.get(&kind(entry)) == most).expect("the history is not empty")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! How the cluster fares, as one node sees it: one page that every door reads aloud.
+//! Cluster health as seen by one node.
 //!
-//! Health checks, `INFO`, metrics and the log say the same, because all of them read this. The driver writes it whenever
-//! something changes; threads beside it take a copy. It only tells: nothing is decided by it.
+//! Health checks, `INFO`, metrics and the log all read this report, so they agree. The driver rewrites it on every
+//! change, and other threads take a copy. It is informational only: no decision depends on it.
 
 use crate::join_request::Applicant;
 use crate::peer::{PeerFigures, PeerState};
@@ -10,75 +10,75 @@ use quorate_storage::alarms::Trouble;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// See the module's page.
+/// One node's report on the health of the cluster and of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// The other members, in order of their numbers.
+    /// The other members, sorted by ID.
     pub members: Vec<MemberHealth>,
-    /// Whom the founding of the cluster waits for, as `name at address`; nobody once the cluster is founded.
+    /// The members that bootstrap is waiting for, each as `name at address`. Empty once the cluster is bootstrapped.
     pub awaited: Vec<String>,
-    /// Nodes that ask to be let in, and were never members.
+    /// Nodes that ask to be admitted and have never been members.
     pub newcomers: Vec<Applicant>,
-    /// How the partitions fare.
+    /// Partition health.
     pub partitions: PartitionHealth,
-    /// This node will never count on the data that it has, and speaks to no other member.
+    /// This node is permanently fenced: it cannot serve with its current data and does not talk to other members.
     pub is_refused: bool,
-    /// What is wrong with this node's own disk, the gravest first; added when the page is read.
+    /// This node's disk alarms, most severe first. Filled in when the report is read.
     pub disk: Vec<Trouble>,
-    /// Why this node's clock may not stamp new writes; added when the page is read.
+    /// The reason why this node's clock is not trusted to timestamp new writes. Filled in when the report is read.
     pub clock: Option<String>,
 }
 
-/// Health of the partitions, counted.
+/// Partition counts by health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionHealth {
-    /// All homes can be reached.
+    /// Partitions with all replicas reachable.
     pub ok: u64,
-    /// A majority can.
+    /// Partitions with a majority of replicas reachable, but not all.
     pub quorum: u64,
-    /// Less than a majority can.
+    /// Partitions with less than a majority of replicas reachable.
     pub lost: u64,
-    /// How many more nodes may fail, whichever they are, before some partition has no majority.
+    /// The number of additional nodes that may fail, in any combination, without any partition losing its majority.
     pub failures_tolerated: u64,
-    /// The partitions that can spare no more than that.
+    /// The number of partitions that tolerate only `failures_tolerated` failures.
     pub weakest: u64,
 }
 
-/// How this node's copies compare with those of other members.
+/// The state of this node's replicas relative to those of other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copies {
-    /// Members that have missed writes which this node keeps for them, and in how many partitions.
+    /// The members for which this node holds hints, each with the number of affected partitions.
     pub kept_for: Vec<(String, usize)>,
-    /// Members that held the same as this node, and when that was found last.
+    /// The members whose data matched this node's, each with the time of the last match.
     pub equal: Vec<(String, Instant)>,
-    /// Who leads the configuration log, as far as this node knows.
+    /// The Raft leader, if this node knows it.
     pub leader: Option<String>,
 }
 
-/// One other member.
+/// The health of one other member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHealth {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The way to it.
+    /// The stats of the connection to the member.
     pub way: PeerFigures,
-    /// Since when it can be reached, or cannot; noted when the page is written.
+    /// The time at which the member last became reachable or unreachable. Filled in when the report is written.
     pub since: Option<Instant>,
 }
 
-/// How much of the store works.
+/// The overall availability of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// All of it.
+    /// Fully available.
     Ok,
-    /// All of it, with less to spare.
+    /// Fully available, with reduced redundancy.
     Degraded,
     /// Some keys cannot be read or written.
     Fail,
 }
 
 impl Verdict {
-    /// Its word.
+    /// Returns the machine-readable name.
     pub fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -89,19 +89,20 @@ impl Verdict {
 }
 
 impl Health {
-    /// Whether every partition has a majority of its homes, in every keyspace.
+    /// Returns whether every partition has a majority of its replicas, in every keyspace.
     pub fn has_quorum(&self) -> bool {
         self.partitions.lost == 0
     }
 
-    /// The members that cannot be reached, each with how it stands: `n2 (silent), n3 (down)`; empty when all can.
+    /// Lists the unreachable members with their states, such as `n2 (silent), n3 (down)`. Returns an empty string if
+    /// all are reachable.
     pub fn unreachable(&self) -> String {
         let away = self.members.iter().filter(|member| member.way.state != PeerState::Up);
         let named = away.map(|member| format!("{} ({})", member.name, member.way.state.label()));
         named.collect::<Vec<_>>().join(", ")
     }
 
-    /// Takes over since when members are as they were before.
+    /// Sets each member's `since`, keeping the value from `before` if its reachability has not changed.
     pub fn remember_since(&mut self, before: &Self, now: Instant) {
         let is_up = |member: &MemberHealth| member.way.state == PeerState::Up;
         for member in &mut self.members {
@@ -110,7 +111,8 @@ impl Health {
         }
     }
 
-    /// What an operator must know first: who is away and for how long, what still works, and how much more may happen.
+    /// Summarizes the health for an operator: which members are unreachable and for how long, which keys are available,
+    /// and how many more failures are tolerated.
     pub fn summary(&self, now: Instant) -> (Verdict, String) {
         let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = self.partitions;
         let all = ok + quorum + lost;
@@ -120,7 +122,7 @@ impl Health {
         });
         let mut said: Vec<String> = away.collect();
         if said.is_empty() && quorum > 0 {
-            said.push(format!("copies in {quorum} of {all} partitions are not whole yet"));
+            said.push(format!("replicas in {quorum} of {all} partitions are not in sync yet"));
         }
         let is_whole = said.is_empty() && lost == 0;
         if is_whole {
@@ -144,9 +146,9 @@ impl Health {
             let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
             add(format!("in {share} partitions {who} may fail"));
         } else if lost == all {
-            add("no quorum: only requests at level one are answered".to_owned());
+            add("no quorum: only requests at consistency level one succeed".to_owned());
         } else {
-            add(format!("the keys in {lost} of {all} partitions have no quorum, all others work"));
+            add(format!("the keys in {lost} of {all} partitions have no quorum, all other keys are available"));
         }
         let verdict = match (is_whole, lost) {
             (true, _) => Verdict::Ok,
@@ -156,29 +158,31 @@ impl Health {
         (verdict, words)
     }
 
-    /// What is wrong, in one line; `None` when nothing is.
+    /// Describes all current problems on one line, or returns `None` if there are none.
     pub fn trouble(&self) -> Option<String> {
         let disk = (!self.disk.is_empty()).then(|| format!("this node's disk: {}", self.disk_state()));
-        let clock = self.clock.as_ref().map(|why| format!("{why}, so it stamps no new writes in lww keyspaces"));
+        let clock =
+            self.clock.as_ref().map(|why| format!("{why}, so it does not timestamp new writes in lww keyspaces"));
         let all: Vec<String> = self.cluster_trouble().into_iter().chain(disk).chain(clock).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// The kinds of trouble with the own disk, each once: `disk-full, damaged`; `ok` when there is none.
+    /// Lists the distinct kinds of disk alarm, such as `disk-full, damaged`. Returns `ok` if there are none.
     pub fn disk_state(&self) -> String {
         let mut kinds: Vec<&str> = self.disk.iter().map(|trouble| trouble.kind.label()).collect();
         kinds.dedup();
         if kinds.is_empty() { "ok".to_owned() } else { kinds.join(", ") }
     }
 
-    /// What is wrong with the others, in one line. The disk's troubles log themselves.
+    /// Describes the problems with other members on one line. Disk alarms are omitted because they are logged
+    /// separately.
     pub fn cluster_trouble(&self) -> Option<String> {
         let away = self.unreachable();
         let PartitionHealth { ok, quorum, lost, .. } = self.partitions;
         let all = ok + quorum + lost;
         match (away.is_empty(), lost) {
             (true, 0) if quorum == 0 => None,
-            (true, _) => Some(format!("{} of {all} partitions lack a copy that can be reached", quorum + lost)),
+            (true, _) => Some(format!("{} of {all} partitions have an unavailable replica", quorum + lost)),
             (false, 0) => Some(format!("cannot reach {away}; every partition has its quorum")),
             (false, _) => Some(format!("cannot reach {away}; {lost} of {all} partitions have no quorum")),
         }
@@ -192,7 +196,7 @@ impl fmt::Display for MemberHealth {
         if let Some(round_trip) = round_trip {
             write!(f, ", round trip {} us", round_trip.as_micros())?;
         }
-        write!(f, ", {queued_bytes} bytes wait, {dropped} messages dropped")
+        write!(f, ", {queued_bytes} bytes queued, {dropped} messages dropped")
     }
 }
 
@@ -236,16 +240,16 @@ mod tests {
         health.disk = vec![full.clone(), full];
         assert_eq!(health.trouble().as_deref(), Some("this node's disk: disk-full"));
         assert_eq!(health.cluster_trouble(), None);
-        health.clock = Some("this node's clock is 9.000 s behind most others".to_owned());
-        let expected = "this node's disk: disk-full; this node's clock is 9.000 s behind most others, so it stamps no new \
-                        writes in lww keyspaces";
+        health.clock = Some("this node's clock is 9.000 s behind most other members".to_owned());
+        let expected = "this node's disk: disk-full; this node's clock is 9.000 s behind most other members, so it does not \
+             timestamp new writes in lww keyspaces";
         assert_eq!(health.trouble().as_deref(), Some(expected));
         let near = PeerFigures {
             round_trip: Some(quorate_core::types::time::Duration::from_micros(80)),
             ..Default::default()
         };
         let line = MemberHealth { name: "n2".to_owned(), way: near, since: None }.to_string();
-        assert_eq!(line, "n2 down, round trip 80 us, 0 bytes wait, 0 messages dropped");
+        assert_eq!(line, "n2 down, round trip 80 us, 0 bytes queued, 0 messages dropped");
     }
     #[test]
     fn the_summary_says_who_is_away_and_what_still_works() {
@@ -277,8 +281,8 @@ mod tests {
                 (12, 4, 0),
                 0,
                 Verdict::Degraded,
-                "copies in 4 of 16 partitions are not whole yet; every key can be read and written; in 4 of 16 partitions no \
-                 other member may fail",
+                "replicas in 4 of 16 partitions are not in sync yet; every key can be read and written; in 4 of 16 \
+                 partitions no other member may fail",
             ),
             (
                 10,
@@ -302,7 +306,7 @@ mod tests {
                 (0, 0, 16),
                 0,
                 Verdict::Fail,
-                "n2 down for 0 s, n3 down for 42 s; no quorum: only requests at level one are answered",
+                "n2 down for 0 s, n3 down for 42 s; no quorum: only requests at consistency level one succeed",
             ),
             (
                 900,
@@ -310,7 +314,7 @@ mod tests {
                 (4, 2, 10),
                 0,
                 Verdict::Fail,
-                "n2 down for 14 min; the keys in 10 of 16 partitions have no quorum, all others work",
+                "n2 down for 14 min; the keys in 10 of 16 partitions have no quorum, all other keys are available",
             ),
         ] {
             let mut health = health(&states, ok, quorum, lost, tolerated);

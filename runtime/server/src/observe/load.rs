@@ -1,21 +1,21 @@
-//! How busy a node is: its requests and their times, second by second, over the last minute.
+//! Recent load: request counts and latency histograms for each second of the last minute.
 //!
-//! A tachograph. Every request that ends leaves a mark in the second under way; when the second ends, its sheet is put
-//! on the pile and the oldest one thrown away. Metrics count for ever and leave it to a server to subtract; this is for
-//! whoever looks at the node itself.
+//! Each completed request is counted in the current second. When the second ends, it is appended to the history and the
+//! oldest one is dropped. Metrics are cumulative and need a monitoring server to compute rates; this history serves an
+//! operator who queries the node directly.
 //!
-//! Times are kept in buckets, four to each doubling: a percentile is at most a quarter too high, and never too low.
+//! Latencies are counted in four buckets per power of two, so a percentile is at most 25% too high and never too low.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// So many seconds are kept.
+/// Number of seconds of history.
 pub const SECONDS: usize = 60;
-/// Up to two minutes; nothing is waited for as long.
+/// Number of histogram buckets. They cover up to two minutes, which is longer than any timeout.
 const BUCKETS: usize = 4 * 26;
 
-/// Requests that ended in some time, by how long they took.
+/// Request counts by latency bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Times([u32; BUCKETS]);
 
@@ -25,33 +25,33 @@ impl Default for Times {
     }
 }
 
-/// What a node did in some seconds.
+/// The requests completed in an interval of one or more seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Busy {
     reads: Times,
     writes: Times,
-    /// Requests that ended otherwise than asked for, whatever the reason.
+    /// The number of requests that failed, for any reason.
     pub failed: u64,
 }
 
-/// Requests of one kind in some seconds.
+/// The count and latency percentiles of one kind of request in an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Served {
-    /// How many.
+    /// The number of requests.
     pub count: u64,
-    /// Half of them took no longer than this, in microseconds.
+    /// Median latency, in microseconds.
     pub p50_micros: u64,
-    /// All but one in a hundred took no longer.
+    /// 99th percentile latency, in microseconds.
     pub p99_micros: u64,
 }
 
 impl Busy {
-    /// Its reads.
+    /// Returns the summary of the reads.
     pub fn reads(&self) -> Served {
         self.reads.served()
     }
 
-    /// Its writes, deletions among them.
+    /// Returns the summary of the writes, including deletes.
     pub fn writes(&self) -> Served {
         self.writes.served()
     }
@@ -70,7 +70,7 @@ impl Times {
         Served { count, p50_micros: self.at(count, 50), p99_micros: self.at(count, 99) }
     }
 
-    /// The longest time of the bucket that this percentage of `count` requests reaches into.
+    /// Returns the upper bound of the bucket that contains the given percentile of `count` requests.
     fn at(&self, count: u64, percent: u64) -> u64 {
         let wanted = (count * percent).div_ceil(100);
         let mut seen = 0;
@@ -93,7 +93,7 @@ fn bucket(micros: u64) -> usize {
     bucket.min(BUCKETS - 1)
 }
 
-/// The longest time that falls into a bucket.
+/// Returns the highest latency in a bucket, in microseconds.
 fn longest(bucket: usize) -> u64 {
     if bucket < 4 {
         return bucket as u64;
@@ -102,13 +102,13 @@ fn longest(bucket: usize) -> u64 {
     ((5 + quarter) << doublings) - 1
 }
 
-/// See the module's page.
+/// The counters for the current second, and the history of the last minute.
 #[derive(Debug)]
 pub struct Load {
     reads: [AtomicU32; BUCKETS],
     writes: [AtomicU32; BUCKETS],
     failed: AtomicU32,
-    /// The seconds that have ended, the newest last.
+    /// The completed seconds, oldest first.
     ended: Mutex<VecDeque<Busy>>,
 }
 
@@ -120,7 +120,7 @@ impl Default for Load {
 }
 
 impl Load {
-    /// A request has ended.
+    /// Records a completed request.
     pub fn count(&self, is_read: bool, is_failed: bool, micros: u64) {
         let times = if is_read { &self.reads } else { &self.writes };
         times[bucket(micros)].fetch_add(1, Ordering::Relaxed);
@@ -129,7 +129,7 @@ impl Load {
         }
     }
 
-    /// The second under way has ended.
+    /// Moves the current second into the history and starts the next.
     pub fn end_second(&self) {
         let take = |times: &[AtomicU32; BUCKETS]| Times(times.each_ref().map(|count| count.swap(0, Ordering::Relaxed)));
         let failed = self.failed.swap(0, Ordering::Relaxed).into();
@@ -141,13 +141,13 @@ impl Load {
         ended.push_back(second);
     }
 
-    /// The seconds that are kept, the newest last.
+    /// Returns the completed seconds, oldest first.
     pub fn seconds(&self) -> Vec<Busy> {
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 
-/// Several seconds as one.
+/// Merges several intervals into one.
 pub fn together<'a>(seconds: impl IntoIterator<Item = &'a Busy>) -> Busy {
     seconds.into_iter().fold(Busy::default(), |mut sum, second| {
         sum.add(second);
@@ -163,7 +163,7 @@ mod tests {
     fn a_bucket_holds_what_is_at_most_a_quarter_shorter() {
         for micros in (0..5_000).chain([77_777, 1_000_000, 59_999_999]) {
             let longest = longest(bucket(micros));
-            assert!(longest >= micros && longest <= micros + micros / 4, "{micros} us counts as {longest}");
+            assert!(longest >= micros && longest <= micros + micros / 4, "{micros} us is reported as {longest} us");
             assert!(bucket(micros) <= bucket(micros + 1));
         }
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
@@ -183,6 +183,6 @@ mod tests {
         let all = together(&seconds);
         assert_eq!((all.reads().count, all.writes().count, all.failed), (100, 1, 2));
         (0..2 * SECONDS).for_each(|_| load.end_second());
-        assert_eq!(load.seconds(), vec![Busy::default(); SECONDS], "a minute is kept");
+        assert_eq!(load.seconds(), vec![Busy::default(); SECONDS], "the history holds one minute");
     }
 }

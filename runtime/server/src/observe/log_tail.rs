@@ -1,7 +1,8 @@
-//! The newest lines of this process's log, for whoever looks at the node from outside.
+//! In-memory buffer of the most recent log lines, for remote inspection of a node.
 //!
-//! A log goes to standard error and is gone; what was said last is also kept here. Keys and values are never logged, so
-//! none stand here either. The event with most lines makes room for a new one, so that a burst buries nothing rare.
+//! The log itself goes to standard error and cannot be read back. Keys and values are never logged, so the buffer
+//! contains none either. When it is full, the oldest line of the most frequent event is evicted, so that a burst does
+//! not push out rare events.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -16,36 +17,36 @@ use tracing_subscriber::layer::Context;
 
 use crate::observe::eviction::most_dispensable;
 
-/// So many lines are kept: a few of each event that a bad day brings.
+/// Maximum number of lines kept: enough for a few of each event that a serious incident produces.
 const LINES_MAX: usize = 100;
-/// Longer ones end here.
+/// Longer lines are truncated to this length.
 const LINE_BYTES_MAX: usize = 1_000;
 
-/// One line.
+/// One log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
-    /// When it was said, as it stands in the log.
+    /// The timestamp, as it appears in the log.
     pub time: String,
-    /// How grave it is.
+    /// The severity.
     pub level: Level,
-    /// The name of the event, such as `peer.silent`.
+    /// The event name, such as `peer.silent`.
     pub event: String,
-    /// The sentence, and the figures behind it.
+    /// The message, followed by its structured fields.
     pub text: String,
 }
 
-/// The newest lines, the oldest first.
+/// The most recent log lines, oldest first.
 #[derive(Debug, Default)]
 pub struct LogTail(Mutex<VecDeque<LogLine>>);
 
-/// That of this process.
+/// Returns the process-wide buffer.
 pub fn log_tail() -> &'static LogTail {
     static TAIL: LogTail = LogTail(Mutex::new(VecDeque::new()));
     &TAIL
 }
 
 impl LogTail {
-    /// Keeps a line.
+    /// Appends a line, evicting an older one if the buffer is full.
     pub fn push(&self, mut line: LogLine) {
         if line.text.len() > LINE_BYTES_MAX {
             let end = (0..=LINE_BYTES_MAX).rev().find(|&at| line.text.is_char_boundary(at));
@@ -60,7 +61,7 @@ impl LogTail {
         }
     }
 
-    /// All that are kept.
+    /// Returns the buffered lines, oldest first.
     pub fn lines(&self) -> Vec<LogLine> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
@@ -76,15 +77,15 @@ impl<S: Subscriber> Layer<S> for &'static LogTail {
     }
 }
 
-/// This moment, as the log writes it.
+/// Returns the current time in the log's format.
 pub(crate) fn timestamp() -> String {
     let mut time = String::new();
-    // Where the calendar cannot be written, the line stands without.
+    // If the time cannot be formatted, the line has no timestamp.
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));
     time
 }
 
-/// What an event says.
+/// Collects the name, message and fields of a `tracing` event.
 #[derive(Default)]
 struct Words {
     event: String,
@@ -105,7 +106,7 @@ impl Visit for Words {
             "message" => write!(self.text, "{value:?}"),
             name => write!(self.figures, "  {name}={value:?}"),
         };
-        written.expect("a String takes all that is written to it");
+        written.expect("writing to a String cannot fail");
     }
 }
 

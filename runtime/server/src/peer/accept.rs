@@ -1,4 +1,4 @@
-//! Being called: strangers are heard within bounds, until they have said who they are.
+//! Incoming peer connections: accepts a bounded number of unidentified connections and performs the handshake.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,22 +18,23 @@ use super::link::{PeerHost, serve};
 use super::{GreetingError, prepare, read_hello};
 use crate::stream::Stream;
 
-/// Connections that may be without a hello at once; more are hung up on. A cluster of 4,096 members that starts at once
-/// tries again.
+/// Maximum number of connections that have not sent a hello yet. Further ones are closed; if a cluster of 4,096 members
+/// starts at once, the rejected members retry.
 const STRANGERS_MAX: usize = 256;
-/// The pause after a failed accept: the system has no file descriptors left, and asking at once would only burn time.
+/// Pause after a failed accept. The usual cause is a lack of file descriptors, so retrying at once would only waste
+/// CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why a caller is not served.
+/// The reason why an incoming connection is rejected.
 #[derive(Debug, thiserror::Error)]
 enum AnswerError {
     #[error(transparent)]
     Greeting(#[from] GreetingError),
-    #[error("{who} called: {error}")]
+    #[error("rejected {who}: {error}")]
     Refused { who: Names, error: HelloError },
-    #[error("{who} called and says it is {theirs}, but {theirs} is called by this node and never calls it")]
+    #[error("{who} connected as {theirs}, but {theirs} must not dial this node: the member with the lower id dials")]
     NotItsTurn { who: Names, theirs: NodeId },
-    #[error("{who} called and asks for the place of {theirs}, which is there")]
+    #[error("{who} asks to replace {theirs}, which is still connected")]
     TakenPlace { who: Names, theirs: NodeId },
 }
 
@@ -43,7 +44,7 @@ impl From<io::Error> for AnswerError {
     }
 }
 
-/// Answers calls for ever, and serves each caller that fits.
+/// Accepts peer connections forever, and serves each one that passes the handshake.
 pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
     let strangers = Rc::new(Cell::new(0));
     let told = Rc::new(RefCell::new(Told::default()));
@@ -51,7 +52,7 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                warn!(ev = "peer.accept", "cannot accept a peer's connection: {error}");
+                warn!(ev = "peer.accept", "cannot accept a peer connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -68,11 +69,11 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
             strangers.set(strangers.get() - 1);
             match greeted {
                 Ok(Some((peer, stream, buffer))) => serve(&*host, peer, stream, buffer).await,
-                // A newcomer asks every second until it is admitted.
+                // A joining node asks every second until it is admitted.
                 Ok(None) if !told.borrow_mut().is_news("invited", Instant::now()) => {
                     debug!(caller, "sent the member list")
                 }
-                Ok(None) => info!(ev = "peer.invited", caller, "somebody wanted to know who is in this cluster"),
+                Ok(None) => info!(ev = "peer.invited", caller, "sent the member list to a joining node"),
                 Err(error) => {
                     note(&*host, &error);
                     let reason = error.to_string();
@@ -87,14 +88,14 @@ pub async fn listen<H: PeerHost>(host: Rc<H>, listener: TcpListener) {
     }
 }
 
-/// What the log has said of callers, so that one who tries for a day is a line now and then and not a hundred thousand.
+/// Rate limiter for log lines about incoming connections, so that a peer that retries all day does not flood the log.
 #[derive(Debug, Default)]
 struct Told(BTreeMap<String, Instant>);
 
 impl Told {
-    /// The same is said again after so long.
+    /// Minimum interval between two log lines with the same reason.
     const AGAIN_AFTER: Duration = Duration::from_secs(600);
-    /// More reasons than this are not remembered: then the oldest is said again.
+    /// Maximum number of remembered reasons. Beyond it the oldest is forgotten and may be logged again.
     const REASONS_MAX: usize = 64;
 
     fn is_news(&mut self, reason: &str, now: Instant) -> bool {
@@ -122,7 +123,7 @@ fn note<H: PeerHost>(host: &H, error: &AnswerError) {
     });
 }
 
-/// Who has called; nobody if he wanted an invitation and nothing else.
+/// Performs the handshake and returns the peer. Returns `None` if the other side only requested the member list.
 async fn greet<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Option<(NodeId, Stream, BytesMut)>, AnswerError> {
     prepare(&socket)?;
     let mut stream = Stream::plain(socket)?;
@@ -135,7 +136,7 @@ async fn greet<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Option<(NodeI
         let judged = theirs.accept(peers.founding(), peers.me(), is_peer, None);
         (ours, is_wanted(&theirs, peers.founding()), judged)
     });
-    // Before we hang up, so that both logs can name what does not fit.
+    // Send our hello even to a peer that we will reject, so that both logs can name the mismatch.
     stream.write_all(&host.peers(|peers| ours.encode_with(peers.names()))).await?;
     if matches!(invited, Ok(true)) {
         let invitation = host.peers(|peers| addressed_to(&who.node, peers.invitation(), &peers.newcomers()));

@@ -1,28 +1,29 @@
-//! What is counted of the traffic between nodes.
+//! Counters for the traffic between nodes.
 
-/// Counted since the process started; for metrics and for tests.
+/// Totals since the process started, for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerCounters {
-    /// Messages handed to an outbox.
+    /// Messages queued in an outbox.
     pub sent: u64,
     /// Messages received.
     pub received: u64,
-    /// Bytes of frames, handed to an outbox, that only compare copies.
+    /// Bytes of queued frames that compare replicas (anti-entropy).
     pub repair_bytes: u64,
-    /// Bytes of frames, handed to an outbox, that bring others what they lack.
+    /// Bytes of queued frames that carry records which a replica is missing.
     pub brought_bytes: u64,
-    /// Messages for which there was no connection.
+    /// Messages dropped because there was no connection.
     pub unreachable: u64,
-    /// Messages that found their outbox full.
+    /// Messages dropped because the outbox was full.
     pub dropped: u64,
-    /// Connections that were up.
+    /// Connections established.
     pub connected: u64,
-    /// Connections that were lost after they had been up.
+    /// Established connections that were later lost.
     pub lost: u64,
-    /// Connections closed because of what came: no frame of ours, a wrong checksum, a broken stream.
+    /// Connections closed because of invalid data: an unknown frame, a wrong checksum or a corrupt stream.
     pub malformed: u64,
-    /// Connections closed because of who came: another cluster or founding record, no member, the wrong address.
+    /// Connections closed because of the peer's identity: a different cluster or bootstrap configuration, a non-member,
+    /// or the wrong node at an address.
     pub refused: u64,
-    /// Incoming connections closed because they had not said who they are in time, or because too many wait to.
+    /// Connections closed because no hello arrived in time, or because too many were waiting for their handshake.
     pub silent: u64,
 }

@@ -1,4 +1,4 @@
-//! Calling a peer: again and again, with growing pauses, until it answers and fits.
+//! Outgoing peer connections: dials each peer with exponential backoff until the handshake succeeds.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -17,25 +17,26 @@ use super::link::{PeerHost, serve};
 use super::{GreetingError, prepare, read_hello};
 use crate::stream::Stream;
 
-/// The pause before the second attempt; each further one doubles.
+/// Backoff before the second attempt. It doubles with each further attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause: what a returning peer waits for at most before it is called.
+/// Maximum backoff, and so the longest that a returning peer waits to be dialed.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Why an attempt failed.
+/// The reason why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
-    #[error("no answer within {0:?}")]
+    #[error("timed out after {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
     Greeting(#[from] GreetingError),
-    /// Release 303aaef hangs up on a hello of a later frame version without sending its own.
+    /// Release 303aaef closes the connection, without sending its own hello, when it receives one with a later frame
+    /// version.
     #[error(
         "the peer closed the connection without a hello; if it runs release 303aaef, which has no rolling upgrade, \
          stop all nodes, then start all of them with the new release"
     )]
     HungUp,
-    #[error("{who} answered: {error}")]
+    #[error("handshake with {who} failed: {error}")]
     Refused { who: Names, error: HelloError },
 }
 
@@ -45,7 +46,7 @@ impl From<io::Error> for DialError {
     }
 }
 
-/// Calls every peer that this node has to call, for ever: those of now, and those that become peers later.
+/// Keeps one dial task running for every peer that this node must dial, including peers added later. Never returns.
 pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
     let changed = host.peers(|peers| peers.changed());
     let mut calls = JoinSet::new();
@@ -64,13 +65,13 @@ pub async fn call<H: PeerHost>(host: Rc<H>, connect_timeout: Duration) {
                 .entry(peer)
                 .or_insert_with(|| (number, calls.spawn_local(dial(Rc::clone(&host), peer, connect_timeout))));
         }
-        // Those that were aborted have ended by now, or will be seen the next time.
+        // Reap the aborted tasks. Those that have not ended yet are reaped next time.
         while calls.try_join_next().is_some() {}
         changed.notified().await;
     }
 }
 
-/// Calls `peer` as long as it is one, and serves each connection that comes about.
+/// Dials `peer` for as long as it remains a peer, and serves each established connection.
 async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration) {
     let jitter = RandomState::new();
     let mut attempts = 0u32;
@@ -80,7 +81,7 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
             continue;
         }
         match attempt(&*host, peer, &address, connect_timeout).await {
-            // It has moved while it was called: this is not where its messages must go any more.
+            // The peer's address changed during the attempt, so this connection goes to the wrong place.
             Ok(_) if host.peers(|peers| peers.address(peer)) != Some(address.clone()) => continue,
             Ok((stream, buffer)) => {
                 attempts = 0;
@@ -89,7 +90,7 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
             }
             Err(error) => {
                 note(&*host, &error);
-                // Once for each new reason: a peer that is down for a day is one line, not a hundred thousand.
+                // Warn only when the reason changes, so that a peer that is down all day does not flood the log.
                 let reason = error.to_string();
                 if reason == told {
                     debug!(peer = %peer, address, "still cannot connect: {reason}");
@@ -104,7 +105,8 @@ async fn dial<H: PeerHost>(host: Rc<H>, peer: NodeId, connect_timeout: Duration)
     }
 }
 
-/// A peer that calls this node has the first word. Only where it does not, since it does not know where, this node has to call.
+/// Waits for a peer with a lower id to dial this node, and returns whether it did. This node dials such a peer only if
+/// it does not, for example because it does not know this node's address.
 async fn is_called_back<H: PeerHost>(host: &H, peer: NodeId) -> bool {
     tokio::time::sleep(2 * PAUSE_MAX).await;
     host.peers(|peers| peers.has_called(peer))
@@ -147,7 +149,8 @@ async fn attempt<H: PeerHost>(
     Ok((stream, buffer))
 }
 
-/// Doubles from attempt to attempt; half of it is chance, so that the callers of one peer do not come all at once.
+/// Returns the backoff, which doubles with each attempt. Half of it is random jitter, so that a peer's dialers do not
+/// all retry at once.
 fn pause(attempts: u32, chance: u64) -> Duration {
     let whole = PAUSE_MIN.saturating_mul(1 << attempts.min(16)).min(PAUSE_MAX);
     let micros = whole.as_micros() as u64;

@@ -1,9 +1,10 @@
-//! How somebody who knows one address of a cluster comes to know the cluster: who founded it, and where its members are.
+//! Seed discovery: lets a node that knows one member's address fetch the cluster's bootstrap configuration and member
+//! list.
 //!
-//! A stranger at the door who is given the guest list. It says the hello of nobody; the other side answers with its own and with
-//! an *invitation*, and hangs up. That lets nobody in: whoever has read it calls again, and asks.
+//! The joining node sends an anonymous hello. The seed replies with its own hello and an *invitation*, then closes the
+//! connection. An invitation admits no one: the node must connect again and send a join request.
 //!
-//! On the wire an invitation is a length of four bytes, little-endian, and so many bytes of JSON.
+//! On the wire, an invitation is a four-byte little-endian length followed by that many bytes of JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,40 +19,40 @@ use tokio::net::TcpStream;
 use super::{GreetingError, prepare, read_hello};
 use crate::stream::Stream;
 
-/// A cluster of 4,096 members with long names takes less.
+/// Maximum size of an invitation; enough for 4,096 members with long names.
 const BYTES_MAX: usize = 4 << 20;
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// See the module's page.
+/// The cluster description that a seed sends to a joining node. See the module documentation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Invitation {
-    /// Who founded the cluster, and its keyspaces.
+    /// The cluster's bootstrap configuration: initial members and keyspaces.
     pub founding: Founding,
-    /// The members of now, each with its address as [`crate::cluster::MemberView::from_address`] reads it.
+    /// The current members, each as its id and its address in the format that `MemberView::from_address` parses.
     pub members: Vec<(u32, String)>,
-    /// A number that no node ever had.
+    /// A node id that has never been used.
     pub free: u32,
 }
 
-/// Why there is none. Nothing was changed anywhere.
+/// A failure to fetch an invitation. It has no side effects.
 #[derive(Debug, thiserror::Error)]
 pub enum InvitationError {
-    /// Nobody has answered.
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    /// The seed did not respond in time.
+    #[error("no response within {} s", PATIENCE.as_secs())]
     Timeout,
-    /// The connection did not come about.
+    /// The connection or the handshake failed.
     #[error("{0}")]
     Greeting(String),
-    /// Somebody else has answered.
-    #[error("{who} answered, and the cluster that this node is to join is called {wanted:?}")]
+    /// The seed belongs to a different cluster.
+    #[error("{who} responded, but this node is configured to join cluster {wanted:?}")]
     OtherCluster {
-        /// Who.
+        /// The names of the responding node and its cluster.
         who: Names,
-        /// The name in the configuration.
+        /// The cluster name in this node's configuration.
         wanted: String,
     },
-    /// What came cannot be read.
-    #[error("what it sent is no invitation: {0}")]
+    /// The response could not be parsed.
+    #[error("received an invalid invitation: {0}")]
     Malformed(String),
 }
 
@@ -68,11 +69,11 @@ impl From<std::io::Error> for InvitationError {
 }
 
 impl Invitation {
-    /// As it travels.
+    /// Encodes the invitation in its wire format.
     pub fn encode(&self) -> Vec<u8> {
         let Self { founding, members, free } = self;
         let text = json!({ "founding": founding, "members": members, "free": free }).to_string();
-        let length = u32::try_from(text.len()).expect("a founding record has a few hundred kilobytes at most");
+        let length = u32::try_from(text.len()).expect("a bootstrap configuration is at most a few hundred kilobytes");
         [&length.to_le_bytes()[..], text.as_bytes()].concat()
     }
 
@@ -81,7 +82,7 @@ impl Invitation {
             return Ok(None);
         };
         if length > BYTES_MAX {
-            return Err(InvitationError::Malformed(format!("{length} bytes are too many")));
+            return Err(InvitationError::Malformed(format!("length of {length} bytes exceeds the limit")));
         }
         if buffer.len() < 4 + length {
             return Ok(None);
@@ -92,7 +93,7 @@ impl Invitation {
         let founding: Founding = serde_json::from_value(read["founding"].take()).map_err(malformed)?;
         let members = serde_json::from_value(read["members"].take()).map_err(malformed)?;
         let free = serde_json::from_value(read["free"].take()).map_err(malformed)?;
-        // What a founding record says of itself has to hold here, too.
+        // Deserialization bypasses validation, so check the bootstrap configuration again.
         let (cluster, all, keyspaces) =
             (founding.cluster(), founding.members().to_vec(), founding.keyspaces().to_vec());
         let founding = Founding::checked(cluster, all, founding.partitions(), founding.rf(), keyspaces)
@@ -100,10 +101,10 @@ impl Invitation {
         Ok(Some(Self { founding, members, free }))
     }
 
-    /// Asks the node at an address.
+    /// Fetches an invitation from the node at `address`.
     ///
     /// # Errors
-    /// [`InvitationError`]: nobody is there, or not who is wanted.
+    /// Returns [`InvitationError`] if the node is unreachable, belongs to a different cluster or sends invalid data.
     pub async fn ask(address: &str, cluster: ClusterId, names: &Names) -> Result<Self, InvitationError> {
         let asking = async {
             let socket = TcpStream::connect(address).await?;
@@ -121,7 +122,7 @@ impl Invitation {
                 }
                 buffer.reserve(64 << 10);
                 if stream.read(&mut buffer).await? == 0 {
-                    return Err(InvitationError::Malformed("it hung up".to_owned()));
+                    return Err(InvitationError::Malformed("the connection closed before it was complete".to_owned()));
                 }
             }
         };
@@ -129,8 +130,8 @@ impl Invitation {
     }
 }
 
-/// An encoded invitation for the node called `name`. It keeps the id that it is already waiting with, and is never
-/// offered the id of another of the waiting `newcomers`.
+/// Returns the encoded invitation for the node named `name`. A node that is already waiting for admission keeps its id,
+/// and is never offered the id of another node in `newcomers`.
 pub(super) fn addressed_to(name: &str, invitation: &[u8], newcomers: &BTreeMap<u32, &str>) -> Vec<u8> {
     let Ok(Some(general)) = Invitation::take(&mut BytesMut::from(invitation)) else { return invitation.to_vec() };
     let own = newcomers.iter().find(|(_, waiting)| **waiting == name).map(|(id, _)| *id);
@@ -138,7 +139,7 @@ pub(super) fn addressed_to(name: &str, invitation: &[u8], newcomers: &BTreeMap<u
     Invitation { free: own.or(unused).expect("there are more ids than nodes"), ..general }.encode()
 }
 
-/// Whether a hello means this cluster, and asks for nothing but an invitation to it.
+/// Returns whether a hello only requests an invitation, or an error if it requests one for a different cluster.
 pub(super) fn is_wanted(theirs: &Hello, founding: &Founding) -> Result<bool, HelloError> {
     match theirs.is_of_nobody() {
         true if theirs.cluster != founding.cluster() => {

@@ -1,11 +1,11 @@
-//! A pair of nodes: the connection between them, and what waits to be written on it.
+//! Per-peer link state: the connection to each peer and the messages queued for it.
 //!
-//! State per peer: where it is reached; the outbox; the stream of the current connection, by its number; the waker of the
-//! task that reads it. The task reads, and waits for a full socket to take more; all other writing is done once per turn
-//! by whoever ends the turn ([`Peers::flush`]).
+//! State per peer: its address, its outbox, the stream and number of the current connection, and the waker of the task
+//! that reads it. That task reads, and resumes writing when a full socket becomes writable. All other writes happen
+//! once per event loop iteration, in [`Peers::flush`].
 //!
-//! Peers come and go while the node runs ([`Peers::set_members`]). A message for somebody who is no peer is counted and
-//! dropped, as one for a peer without a connection is.
+//! Peers are added and removed at runtime ([`Peers::set_members`]). A message for a node that is not a peer is counted
+//! and dropped, like one for a disconnected peer.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -28,21 +28,22 @@ use super::liveness::{PeerFigures, PeerState, Pulse, SILENT_AFTER};
 use super::{Outbox, PeerCounters};
 use crate::stream::Stream;
 
-/// What peer connections ask of the node's host.
+/// The callbacks that peer connections need from the node's host.
 pub trait PeerHost: 'static {
-    /// Access to the links.
+    /// Gives `access` exclusive access to the links.
     fn peers<R>(&self, access: impl FnOnce(&mut Peers) -> R) -> R;
-    /// A peer said something. The messages are taken out.
+    /// Delivers messages received from a peer, draining `messages`.
     fn heard(&self, from: NodeId, messages: &mut Vec<Message>);
-    /// A connection that was up is gone, or was replaced.
+    /// Reports that an established connection was closed or replaced.
     fn lost(&self, peer: NodeId);
-    /// A connection is up, or a peer that was silent speaks again.
+    /// Reports that a connection was established, or that a silent peer is responding again.
     fn connected(&self, peer: NodeId);
-    /// A heartbeat came. If it can be told how old its reading of the peer's wall is at most: that age, and the reading.
+    /// Reports a heartbeat. If the age of the peer's wall-clock reading can be bounded, also passes that bound and the
+    /// reading.
     fn on_heartbeat(&self, peer: NodeId, wall: Option<(Duration, WallTime)>);
 }
 
-/// All links of one node.
+/// The links from one node to all of its peers.
 #[derive(Debug)]
 pub struct Peers {
     me: NodeId,
@@ -50,34 +51,34 @@ pub struct Peers {
     names: Names,
     outbox_bytes_max: usize,
     links: BTreeMap<NodeId, Link>,
-    /// Links with something new to write.
+    /// Peers with newly queued output.
     dirty: Vec<NodeId>,
-    /// Connections and links so far: the numbers that tell a new one from one before it.
+    /// The last number assigned to a link or connection. The numbers distinguish a new one from its predecessor.
     numbers: u64,
     counters: PeerCounters,
-    /// What strangers are told who want to know the cluster.
+    /// The encoded invitation sent to nodes that request the member list.
     invitation: Vec<u8>,
     changed: Rc<Notify>,
-    /// No connection is taken any more.
+    /// Whether new connections are refused.
     is_closed: bool,
-    /// Where the clock of the heartbeats begins.
+    /// Origin of the heartbeat clock.
     begun: std::time::Instant,
 }
 
-/// One peer.
+/// The link to one peer.
 #[derive(Debug)]
 struct Link {
-    /// Tells a peer that was removed and added again from itself before.
+    /// Distinguishes this link from an earlier one to the same peer, if the peer was removed and added again.
     number: u64,
     address: String,
     outbox: Outbox,
     connection: Option<Connection>,
-    /// Beats without a connection.
+    /// Heartbeat intervals without a connection.
     away: u8,
     is_dirty: bool,
-    /// What it says of itself while it asks to be let in.
+    /// The peer's description of itself, if it is requesting admission.
     applicant: String,
-    /// It is no member: there is a link as long as it is connected.
+    /// Whether the peer is a non-member. Its link exists only while it is connected.
     is_guest: bool,
 }
 
@@ -90,17 +91,17 @@ impl Link {
 
 #[derive(Debug)]
 struct Connection {
-    /// Tells a replaced connection's task that it is over.
+    /// Lets the task of a replaced connection detect that it is obsolete.
     number: u64,
     stream: Stream,
-    /// The socket took no more; the reading task waits for it.
+    /// The socket's send buffer is full; the reading task waits for it to become writable.
     is_blocked: bool,
     reader: Option<Waker>,
     pulse: Pulse,
 }
 
 impl Peers {
-    /// No links yet. Each will hold at most `outbox_bytes_max` bytes.
+    /// Creates an empty set of links. Each link will queue at most `outbox_bytes_max` bytes.
     pub fn new(me: NodeId, founding: Founding, outbox_bytes_max: usize) -> Self {
         Self {
             me,
@@ -118,25 +119,26 @@ impl Peers {
         }
     }
 
-    /// Each link holds at most so many bytes from now on.
+    /// Sets the maximum number of bytes queued per link.
     pub fn set_outbox_bytes_max(&mut self, bytes_max: usize) {
         self.outbox_bytes_max = bytes_max;
         self.links.values_mut().for_each(|link| link.outbox.set_bytes_max(bytes_max));
     }
 
-    /// What this node and its cluster are called, as strangers are told.
+    /// Sets the node and cluster names that are sent in the handshake.
     pub fn with_names(self, names: Names) -> Self {
         Self { names, ..self }
     }
 
-    /// What this node and its cluster are called.
+    /// Returns the names of this node and its cluster.
     pub(super) fn names(&self) -> &Names {
         &self.names
     }
 
-    /// These are the members from now on, each with the `host:port` where peers reach it; this node may be among them.
-    /// Who is new can be called and may call; who is missing is hung up on and refused; who has moved is called at its new
-    /// address. Returns the peers that lost a connection by it.
+    /// Replaces the member list. Each member comes with its advertised `host:port`; the list may include this node.
+    ///
+    /// New members can be dialed and may connect. Removed members are disconnected and refused. A member whose address
+    /// changed is dialed at the new one. Returns the peers whose connection was closed as a result.
     pub fn set_members<'a>(&mut self, members: impl IntoIterator<Item = (NodeId, &'a str)>) -> Vec<NodeId> {
         let me = self.me;
         let members: BTreeMap<NodeId, &str> = members.into_iter().filter(|&(id, _)| id != me).collect();
@@ -173,7 +175,7 @@ impl Peers {
         lost
     }
 
-    /// Hangs up on everybody, for good.
+    /// Closes all connections and refuses new ones permanently.
     pub fn close(&mut self) {
         self.is_closed = true;
         for link in self.links.values_mut() {
@@ -182,13 +184,13 @@ impl Peers {
         }
     }
 
-    /// Whether a node is a peer.
+    /// Returns whether `peer` is a known member.
     pub fn knows(&self, peer: NodeId) -> bool {
         self.links.get(&peer).is_some_and(|link| !link.is_guest)
     }
 
-    /// This node asks to be let in, and says this of itself; or it does so no more. Whoever has no place is called by nobody, so
-    /// it calls everybody.
+    /// Sets the description that this node sends to request admission; an empty string ends the request. No member
+    /// dials a node that has not been admitted, so such a node dials all members itself.
     pub fn set_applicant(&mut self, applicant: String) {
         if self.names.applicant != applicant {
             self.names.applicant = applicant;
@@ -196,7 +198,8 @@ impl Peers {
         }
     }
 
-    /// Somebody calls who asks to be let in, or for its place. False if a node with that number is connected already.
+    /// Registers a connecting node that requests admission or readmission. Returns false if a node with that id is
+    /// already connected.
     pub(super) fn let_apply(&mut self, peer: NodeId, applicant: &str) -> bool {
         if self.is_connected(peer) {
             return false;
@@ -210,17 +213,17 @@ impl Peers {
         true
     }
 
-    /// What a node said of itself when it asked to be let in; empty for all others.
+    /// Returns the description that `peer` sent with its join request, or an empty string if it sent none.
     pub fn applicant(&self, peer: NodeId) -> &str {
         self.links.get(&peer).map_or("", |link| &link.applicant)
     }
 
-    /// What strangers are told who want to know the cluster.
+    /// The encoded invitation sent to nodes that request the member list.
     pub fn set_invitation(&mut self, invitation: Vec<u8>) {
         self.invitation = invitation;
     }
 
-    /// The names of the nodes that are connected and wait to be admitted, by the id that each asks for.
+    /// Returns the names of the connected nodes that await admission, keyed by the id that each requests.
     pub(super) fn newcomers(&self) -> BTreeMap<u32, &str> {
         let guests = self.links.iter().filter(|(_, link)| link.is_guest);
         guests.filter_map(|(id, link)| Some((id.0, link.applicant.split(' ').next()?))).collect()
@@ -230,39 +233,40 @@ impl Peers {
         &self.invitation
     }
 
-    /// Notified whenever [`Self::set_members`] was called.
+    /// Returns the `Notify` that fires whenever [`Self::set_members`] is called.
     pub(super) fn changed(&self) -> Rc<Notify> {
         Rc::clone(&self.changed)
     }
 
-    /// The peers that this node calls, each with the number of its link: of a pair, the lower number calls.
+    /// Returns the peers that this node dials, each with its link number. In each pair, the node with the lower id
+    /// dials.
     pub(super) fn called(&self) -> BTreeMap<NodeId, u64> {
         let from = if self.names.applicant.is_empty() { self.me } else { NodeId(0) };
         let members = self.links.range(from..).filter(|(_, link)| !link.is_guest);
         members.map(|(&peer, link)| (peer, link.number)).collect()
     }
 
-    /// Whether a peer calls this node as well, and may have done so.
+    /// Returns whether `peer` is the one that normally dials this node, and is connected.
     pub(super) fn has_called(&self, peer: NodeId) -> bool {
         peer < self.me && self.links.get(&peer).is_some_and(|link| link.connection.is_some())
     }
 
-    /// Where a peer is reached.
+    /// Returns the address of a peer.
     pub(super) fn address(&self, peer: NodeId) -> Option<String> {
         self.links.get(&peer).map(|link| link.address.clone())
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub fn me(&self) -> NodeId {
         self.me
     }
 
-    /// The founding record by which peers are judged.
+    /// Returns the bootstrap configuration against which peers' hellos are checked.
     pub fn founding(&self) -> &Founding {
         &self.founding
     }
 
-    /// Queues a message; it leaves with the next [`Self::flush`]. Lost where there is no connection or no room.
+    /// Queues a message for the next [`Self::flush`]. It is dropped if the peer is disconnected or its outbox is full.
     pub fn send(&mut self, to: NodeId, message: &Message) {
         let Some(link) = self.links.get_mut(&to).filter(|link| link.connection.is_some()) else {
             self.counters.unreachable += 1;
@@ -281,23 +285,25 @@ impl Peers {
         }
     }
 
-    /// Writes what was queued since the last time, one vectored write for each socket that takes it.
+    /// Writes the queued messages, with one vectored write for each writable socket.
     pub fn flush(&mut self) {
         while let Some(peer) = self.dirty.pop() {
-            // It may have gone since.
+            // The peer may have been removed since its message was queued.
             let Some(link) = self.links.get_mut(&peer) else { continue };
             link.is_dirty = false;
             link.write();
         }
     }
 
-    /// Whether a connection to the peer is up, and the peer speaks.
+    /// Returns whether the peer is connected and not silent.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.links.get(&peer).is_some_and(|link| link.state() == PeerState::Up)
     }
 
-    /// To be called each second: sends every peer a heartbeat, and returns those of which not a byte has come for
-    /// [`SILENT_AFTER`] beats now, and whether they are connected.
+    /// Sends a heartbeat to every connected peer. Must be called once per second.
+    ///
+    /// Returns the peers that have just reached [`SILENT_AFTER`] intervals without sending a byte, each with its
+    /// connection state.
     pub fn beat(&mut self) -> Vec<(NodeId, PeerState)> {
         let connected = self.links.iter().filter(|(_, link)| link.connection.is_some()).map(|(&peer, _)| peer);
         let connected: Vec<NodeId> = connected.collect();
@@ -329,7 +335,7 @@ impl Peers {
         }
     }
 
-    /// The way to each peer, in order of their numbers.
+    /// Returns the statistics of the link to each member, ordered by id.
     pub fn figures(&self) -> impl Iterator<Item = (NodeId, PeerFigures)> + '_ {
         self.links.iter().filter(|(_, link)| !link.is_guest).map(|(&peer, link)| {
             let round_trip = link.connection.as_ref().and_then(|connection| connection.pulse.round_trip());
@@ -342,14 +348,15 @@ impl Peers {
         Instant::from_micros(self.begun.elapsed().as_micros() as u64)
     }
 
-    /// Bytes came, and so many whole messages in them. True when they end a silence.
+    /// Records that bytes arrived, containing `messages` complete messages. Returns true if the peer was silent before.
     fn heard(&mut self, peer: NodeId, number: u64, messages: usize) -> bool {
         self.counters.received += messages as u64;
         let connection = self.link(peer, number).and_then(|link| link.connection.as_mut());
         connection.is_some_and(|connection| connection.pulse.heard())
     }
 
-    /// A heartbeat came. Returns what the peer's wall showed, and how long ago at most, if that is known.
+    /// Records a heartbeat. Returns an upper bound on the age of the peer's wall-clock reading, and the reading, if the
+    /// bound is known.
     fn on_heartbeat(&mut self, peer: NodeId, number: u64, heartbeat: &Heartbeat) -> Option<(Duration, WallTime)> {
         let now = self.now();
         let connection = self.link(peer, number)?.connection.as_mut()?;
@@ -359,13 +366,13 @@ impl Peers {
         Some((heartbeat.round_trip(now)?, heartbeat.wall))
     }
 
-    /// Figures so far.
+    /// Returns the traffic counters.
     pub fn counters(&self) -> PeerCounters {
         let dropped = self.links.values().map(|link| link.outbox.dropped()).sum();
         PeerCounters { dropped, ..self.counters }
     }
 
-    /// Bytes that wait for all peers.
+    /// Returns the total bytes queued for all peers.
     pub fn bytes_waiting(&self) -> usize {
         self.links.values().map(|link| link.outbox.len()).sum()
     }
@@ -374,8 +381,8 @@ impl Peers {
         count(&mut self.counters);
     }
 
-    /// A new connection becomes the current one. Returns its number, and whether it replaced another; nothing for
-    /// somebody who is no peer any more.
+    /// Makes a new connection the current one. Returns its number and whether it replaced another, or `None` if the
+    /// node is no longer a peer.
     fn attach(&mut self, peer: NodeId, stream: Stream) -> Option<(u64, bool)> {
         let link = self.links.get_mut(&peer).filter(|_| !self.is_closed)?;
         self.numbers += 1;
@@ -393,7 +400,8 @@ impl Peers {
         Some((self.numbers, replaced.is_some()))
     }
 
-    /// The connection of that number is over. False when it was so before: replaced, or its peer has gone.
+    /// Removes the connection with this number. Returns false if it was already gone, because it was replaced or its
+    /// peer was removed.
     fn detach(&mut self, peer: NodeId, number: u64) -> bool {
         let Some(link) = self.link(peer, number) else { return false };
         link.connection = None;
@@ -405,7 +413,7 @@ impl Peers {
         true
     }
 
-    /// Lets the task of a connection wait for its socket where it must.
+    /// Registers the connection task's waker, and resumes a blocked write if the socket is writable.
     fn poll_writing(&mut self, peer: NodeId, number: u64, cx: &mut Context<'_>) -> Result<(), End> {
         let Link { outbox, connection, .. } = self.link(peer, number).ok_or(End::Replaced)?;
         let Some(connection) = connection else { return Err(End::Replaced) };
@@ -420,7 +428,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Reads once. The peer's end is an end as well.
+    /// Reads once. End of stream is returned as an error.
     fn poll_reading(
         &mut self,
         peer: NodeId,
@@ -438,7 +446,7 @@ impl Peers {
         }
     }
 
-    /// The link whose current connection has that number.
+    /// Returns the link to `peer` if its current connection has this number.
     fn link(&mut self, peer: NodeId, number: u64) -> Option<&mut Link> {
         let is_current = |link: &&mut Link| link.connection.as_ref().is_some_and(|current| current.number == number);
         self.links.get_mut(&peer).filter(is_current)
@@ -459,7 +467,7 @@ impl Link {
         let Some(connection) = connection.as_mut().filter(|connection| !connection.is_blocked) else { return };
         match outbox.write(|slices| connection.stream.try_write(slices)) {
             Ok(true) => {}
-            // The reading task waits for the socket; an error will reach it as well, and it is the one that cleans up.
+            // Leave it to the reading task: it waits for the socket, sees any error too, and cleans up.
             Ok(false) | Err(_) => {
                 connection.is_blocked = true;
                 connection.wake();
@@ -476,25 +484,25 @@ impl Connection {
     }
 }
 
-/// Why a connection ended.
+/// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
 enum End {
-    #[error("the peer closed it")]
+    #[error("closed by the peer")]
     Closed,
-    #[error("a newer connection replaced it, or its peer is no member any more")]
+    #[error("replaced by a newer connection, or the peer is no longer a member")]
     Replaced,
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the peer sent what no node sends: {0}")]
+    #[error("received invalid data: {0}")]
     Malformed(FrameError),
 }
 
-/// Bytes that one turn reads from one peer at most.
+/// Maximum bytes read from one peer per event loop iteration.
 const READ_BYTES: usize = 64 << 10;
 
-/// Serves a connection whose hellos fit, until it ends. `buffer` holds what came behind the hello.
+/// Serves a connection after a successful handshake, until it ends. `buffer` holds the bytes received after the hello.
 pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, stream: Stream, buffer: BytesMut) {
-    // Gone while the hellos were exchanged.
+    // The peer was removed during the handshake.
     let Some((number, replaced)) = host.peers(|peers| peers.attach(peer, stream)) else { return };
     if replaced {
         host.lost(peer);
@@ -504,7 +512,7 @@ pub(super) async fn serve<H: PeerHost>(host: &H, peer: NodeId, stream: Stream, b
     let end = read(host, peer, number, buffer).await;
     if matches!(end, End::Malformed(_)) {
         host.peers(|peers| peers.count(|counters| counters.malformed += 1));
-        warn!(ev = "peer.malformed", peer = %peer, "closed: {end}");
+        warn!(ev = "peer.malformed", peer = %peer, "closed the connection: {end}");
     }
     if host.peers(|peers| peers.detach(peer, number)) {
         info!(ev = "peer.down", peer = %peer, "disconnected: {end}");
@@ -516,7 +524,7 @@ async fn read<H: PeerHost>(host: &H, peer: NodeId, number: u64, mut buffer: Byte
     let cluster = host.peers(|peers| peers.founding.cluster());
     let mut decoder = Decoder::new(cluster, Limits::default());
     let mut messages = Vec::new();
-    // What came together with the hello.
+    // Bytes that arrived together with the hello must be decoded before the first read.
     let first = Cell::new(!buffer.is_empty());
     let mut step = |cx: &mut Context<'_>| -> Result<(), End> {
         host.peers(|peers| peers.poll_writing(peer, number, cx))?;
@@ -524,18 +532,18 @@ async fn read<H: PeerHost>(host: &H, peer: NodeId, number: u64, mut buffer: Byte
             take(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
         }
         loop {
-            // Once what was read has been let go of, this finds the same memory again.
+            // This reuses the same allocation once the previously read bytes have been dropped.
             buffer.reserve(READ_BYTES);
             let room = buffer.capacity() - buffer.len();
             let read = host.peers(|peers| peers.poll_reading(peer, number, cx, &mut buffer))?;
             let Poll::Ready(bytes) = read else { return Ok(()) };
             take(host, (peer, number), &mut decoder, &mut buffer, &mut messages)?;
             if bytes == room {
-                // There is more, but others have their turn first.
+                // More data may be waiting, but yield to the other connections first.
                 cx.waker().wake_by_ref();
                 return Ok(());
             }
-            // A read that left room has emptied the socket; the next one only asks to be woken.
+            // A short read has emptied the socket; the next read only registers the waker.
         }
     };
     poll_fn(|cx| match step(cx) {
@@ -560,13 +568,13 @@ fn take<H: PeerHost>(
         }
     };
     if host.peers(|peers| peers.heard(peer, number, messages.len())) {
-        info!(ev = "peer.up", peer = %peer, "it speaks again");
+        info!(ev = "peer.up", peer = %peer, "peer is responding again");
         host.connected(peer);
     }
     if let Some(heartbeat) = decoder.take_heartbeat() {
         host.on_heartbeat(peer, host.peers(|peers| peers.on_heartbeat(peer, number, &heartbeat)));
     }
-    // What came whole before the damage was said all the same.
+    // Messages decoded before the error are valid, so deliver them.
     if !messages.is_empty() {
         host.heard(peer, messages);
     }

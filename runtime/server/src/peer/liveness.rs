@@ -1,35 +1,37 @@
-//! Whether a peer lives: what its connection has brought of late.
+//! Connection liveness: detects a silent peer by heartbeats, and measures the round-trip time.
 //!
-//! Whoever listens at a sickbed counts breaths, not years. Each second the host beats the drum ([`Pulse::beat`]): a
-//! heartbeat goes out, and a second in which not one byte came is counted. After [`SILENT_AFTER`] of them the peer is
-//! silent: its kernel may go on acknowledging for a process that was stopped. Any byte makes it live again. Seconds are
-//! counted by our own beats, so a node that was itself stopped for an hour does not take everybody else for dead.
+//! The host calls [`Pulse::beat`] once per second, when it sends a heartbeat. This counts the intervals in which no
+//! byte arrived, and after [`SILENT_AFTER`] of them the peer is silent. TCP alone cannot detect this, because the
+//! kernel keeps acknowledging data for a stopped process. Any received byte ends the silence.
+//!
+//! Time is counted in this node's own ticks, so a node that was itself paused for an hour does not declare all its
+//! peers dead.
 
 use quorate_core::io::wire::Heartbeat;
 use quorate_core::types::time::{Duration, Instant, WallTime};
 
-/// So many beats, a second apart, without a byte from a peer that was sent as many heartbeats: it is silent.
+/// Number of one-second heartbeat intervals without a received byte after which a peer is silent.
 pub const SILENT_AFTER: u8 = 3;
 
-/// How a peer stands, as far as its connection tells.
+/// A peer's state, as seen from its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerState {
-    /// It speaks.
+    /// Connected and responding.
     Up,
-    /// It is connected, and says nothing.
+    /// Connected but not responding.
     Silent,
-    /// It speaks, and has no place: it lost its data. See [`crate::cluster::Cluster::admitting`].
+    /// Responding, but not an active member because it lost its data. See `Cluster::admitting`.
     Blank,
-    /// There is no connection.
+    /// Not connected.
     #[default]
     Down,
 }
 
 impl PeerState {
-    /// Every one.
+    /// All variants.
     pub const ALL: [Self; 4] = [Self::Up, Self::Silent, Self::Blank, Self::Down];
 
-    /// Its word in metrics and health checks.
+    /// Returns the label used in metrics and health checks.
     pub fn label(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -40,53 +42,54 @@ impl PeerState {
     }
 }
 
-/// The way to one peer, in figures.
+/// Statistics of the link to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerFigures {
-    /// How it stands.
+    /// The peer's state.
     pub state: PeerState,
-    /// There and back, by the newest heartbeat; `None` before the first answer and without a connection.
+    /// Round-trip time measured by the latest heartbeat. `None` before the first reply and while disconnected.
     pub round_trip: Option<Duration>,
-    /// Bytes that wait to be written to it.
+    /// Bytes queued for the peer.
     pub queued_bytes: u64,
-    /// Messages to it that found no room.
+    /// Messages dropped because the peer's outbox was full.
     pub dropped: u64,
 }
 
-/// What is known of one connection's other end.
+/// Liveness state of the remote end of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Pulse {
-    /// Something came since the last beat.
+    /// Whether any byte has arrived since the last tick.
     has_spoken: bool,
-    /// Beats without a byte.
+    /// Consecutive ticks without a received byte.
     quiet: u8,
-    /// What its newest heartbeat said, and when that came.
+    /// The send time in the peer's latest heartbeat (on the peer's clock), and its local arrival time.
     newest: Option<(Instant, Instant)>,
     round_trip: Option<Duration>,
 }
 
 impl Pulse {
-    /// What to send now.
+    /// Returns the heartbeat to send now.
     pub(super) fn heartbeat(&self, now: Instant, wall: WallTime) -> Heartbeat {
         let (heard, kept) = self.newest.map_or_else(Default::default, |(said, came)| (said, now.since(came)));
         Heartbeat { sent: now, heard, kept, wall }
     }
 
-    /// A second has passed. True when the peer has just fallen silent.
+    /// Advances by one second. Returns true if the peer has just become silent.
     pub(super) fn beat(&mut self) -> bool {
         let was_silent = self.is_silent();
         self.quiet = if std::mem::take(&mut self.has_spoken) { 0 } else { self.quiet.saturating_add(1) };
         self.is_silent() && !was_silent
     }
 
-    /// Bytes came. True when they end a silence.
+    /// Records that bytes arrived. Returns true if the peer was silent before.
     pub(super) fn heard(&mut self) -> bool {
         let was_silent = self.is_silent();
         (self.has_spoken, self.quiet) = (true, 0);
         was_silent
     }
 
-    /// A heartbeat came. True for the first one: answered at once, it tells the peer the round trip a second earlier.
+    /// Records a heartbeat. Returns true for the first one, which should be answered at once so that the peer learns
+    /// the round-trip time a second earlier.
     pub(super) fn on_heartbeat(&mut self, now: Instant, heartbeat: &Heartbeat) -> bool {
         let is_first = self.newest.is_none();
         self.newest = Some((heartbeat.sent, now));
@@ -112,7 +115,7 @@ mod tests {
         let mut pulse = Pulse::default();
         pulse.heard();
         assert_eq!([(); 6].map(|()| pulse.beat()), [false, false, false, true, false, false]);
-        assert!(pulse.heard(), "a byte ends it");
+        assert!(pulse.heard(), "one byte ends the silence");
         assert!(!pulse.heard());
         assert!(!pulse.is_silent() && !pulse.beat());
     }
@@ -121,11 +124,14 @@ mod tests {
     fn two_sides_learn_the_round_trip_from_each_other() {
         let (mut here, mut there) = (Pulse::default(), Pulse::default());
         let at = Instant::from_micros;
-        // Their clocks have nothing to do with each other; each way takes 100 us.
+        // The two clocks are unrelated. The round trip takes 100 us.
         let wall = WallTime::default();
-        assert!(there.on_heartbeat(at(900_100), &here.heartbeat(at(1_000), wall)), "the first one is answered");
+        assert!(
+            there.on_heartbeat(at(900_100), &here.heartbeat(at(1_000), wall)),
+            "the first heartbeat is answered at once"
+        );
         here.on_heartbeat(at(501_200), &there.heartbeat(at(1_400_200), wall));
         assert_eq!(here.round_trip(), Some(Duration::from_micros(100)));
-        assert_eq!(there.round_trip(), None, "its first one is not answered yet");
+        assert_eq!(there.round_trip(), None, "its first heartbeat has not been answered yet");
     }
 }

@@ -1,26 +1,27 @@
-//! Connections between nodes: one for each pair, called by the member with the lower number.
+//! Peer transport: one TCP connection per pair of nodes, dialed by the member with the lower id.
 //!
-//! Two neighbours share one speaking tube. One connection serves both directions, so the acknowledgement of what one
-//! says rides on what the other answers; and since it is fixed who calls, the two never call each other at once. The
-//! first thing each says is a hello ([`quorate_core::wire::Hello`]); who does not fit is told so by name in our log,
-//! counted, and hung up on.
+//! One connection serves both directions, so TCP acknowledgements piggyback on replies. The dialing side is fixed, so
+//! two nodes never dial each other simultaneously. Each side first sends a [`quorate_core::wire::Hello`]. A peer that
+//! fails this handshake is logged by name, counted and disconnected.
 //!
-//! | file       | what it knows                                                                    |
-//! |------------|----------------------------------------------------------------------------------|
-//! | `outbox`   | what waits for one peer: bounded, urgent before long                             |
-//! | `link`     | a pair of nodes: its socket, its outbox, which connection is the current one     |
-//! | `dial`     | calling whom this node has to call: timeouts, backoff with jitter, the hello     |
-//! | `answer`   | being called: the listener, strangers within bounds, the hello                   |
-//! | `invitation` | who is in a cluster, for somebody who knows one address of it                  |
-//! | `pulse`    | whether a peer lives: heartbeats, silence, the round trip                        |
-//! | `counters` | figures                                                                          |
+//! | file         | contents                                                               |
+//! |--------------|------------------------------------------------------------------------|
+//! | `outbox`     | the bounded send queue of one peer; urgent frames go before large ones |
+//! | `link`       | per-peer state: socket, outbox, and which connection is current        |
+//! | `dial`       | outgoing connections: timeouts, backoff with jitter, handshake         |
+//! | `answer`     | incoming connections: listener, limit on unknown peers, handshake      |
+//! | `invitation` | the member list, for a joining node that knows only a seed address     |
+//! | `pulse`      | peer liveness: heartbeats, silence detection, round-trip time          |
+//! | `counters`   | traffic statistics                                                     |
 //!
-//! A connection that is idle is not dead: both sides send a heartbeat each second, and a peer of whom nothing comes is
-//! *silent* after [`SILENT_AFTER`] of them. Half-open connections are closed by the kernel, through keepalive probes
-//! (idle) and the user timeout (unacknowledged data), within about [`HALF_OPEN_AFTER`]. A newer connection of a peer replaces the
-//! older one, because a peer that was cut off may call again before we have noticed.
+//! Both sides send a heartbeat every second, so that an idle connection can be told apart from a dead one. A peer is
+//! *silent* once nothing has arrived from it for [`SILENT_AFTER`] heartbeats. The kernel closes half-open connections
+//! within about [`HALF_OPEN_AFTER`], through keepalive probes (when idle) and the TCP user timeout (with unacknowledged
+//! data). A newer connection from a peer replaces the older one, because a partitioned peer may reconnect before this
+//! node has noticed the loss.
 //!
-//! Nothing here decides who is a member or which message counts: that is the node's, by incarnation and boot.
+//! The transport does not decide who is a member or which messages are valid. The node does that, by incarnation and
+//! boot.
 
 mod accept;
 mod counters;
@@ -48,16 +49,16 @@ use tokio::net::TcpStream;
 
 use crate::stream::Stream;
 
-/// A peer that vanished without a word is noticed after about this long.
+/// Approximate time until a peer that vanished without closing its connection is detected.
 pub const HALF_OPEN_AFTER: Duration = Duration::from_secs(5);
-/// How long the other side may take for its hello.
+/// Timeout for receiving the peer's hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// More than a hello has.
+/// Read size during the handshake; larger than a hello.
 const HELLO_READ_BYTES: usize = 512;
-/// Unsent bytes that the kernel takes beyond what is on the wire: what an urgent frame may have to wait for there.
+/// Maximum unsent bytes in the kernel's socket buffer. This bounds how much an urgent frame may have to queue behind.
 const KERNEL_BYTES_MAX: u32 = 128 << 10;
 
-/// What every peer's socket is set to.
+/// Applies the socket options for peer connections.
 fn prepare(socket: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(socket);
     let keepalive =
@@ -71,18 +72,18 @@ fn prepare(socket: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Why a connection did not come about.
+/// A handshake failure.
 #[derive(Debug, thiserror::Error)]
 enum GreetingError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("it said nothing within {} s", HELLO_PATIENCE.as_secs())]
+    #[error("no hello received within {} s", HELLO_PATIENCE.as_secs())]
     Silent,
-    #[error("what it sent is no hello: {0}")]
+    #[error("received an invalid hello: {0}")]
     Malformed(FrameError),
 }
 
-/// Reads the hello that the other side says first; what follows it stays in `buffer`.
+/// Reads the peer's hello. Any bytes that follow it remain in `buffer`.
 async fn read_hello(stream: &mut Stream, buffer: &mut BytesMut) -> Result<(Hello, Names), GreetingError> {
     let greeting = async {
         loop {

@@ -1,11 +1,11 @@
-//! What waits to be written to one peer, bounded in bytes, the urgent before the long.
+//! The bounded, prioritized send queue for one peer.
 //!
-//! A post office with one van. Letters that keep the cluster together go first, then a tray of small ones, then
-//! parcels; a parcel was cut into slices when it came in, and the van takes a tray, or a slice, or both if they are small.
-//! So nothing urgent waits for more than 64 KiB, which is looked at with each load.
+//! Control messages go first, then small messages, which are packed into batches, then large messages, which are split
+//! into frames when they are queued. Each write takes one batch, one frame, or both if they fit together. A control
+//! message therefore never waits behind more than 64 KiB, which is asserted for every write.
 //!
-//! State: the trays, the slices, and what the van holds (bytes that are being written and keep their order). When there
-//! is no room a message is dropped and counted: sends may be lost, and whoever misses an answer asks again.
+//! State: the queued batches and frames, and the bytes currently being written, whose order is fixed. A message that
+//! exceeds the byte limit is dropped and counted. That is safe because the protocols tolerate message loss and resend.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -15,36 +15,37 @@ use quorate_core::io::message::Message;
 use quorate_core::io::wire::{self, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 use quorate_core::types::id::ClusterId;
 
-/// What is urgent never waits behind more than this, but for what is as urgent: half a millisecond on a link of 1 Gbit/s.
+/// Maximum bytes of lower-priority data ahead of a control message: half a millisecond at 1 Gbit/s.
 const AHEAD_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
-/// A tray that has reached this size takes no more small messages: with the last of them it is no larger than a frame may be.
+/// A batch of this size accepts no more small messages, so that with its last message it stays within the maximum frame
+/// size.
 const TRAY_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 10);
 
-/// See the module's page.
+/// The send queue for one peer. See the module documentation.
 #[derive(Debug)]
 pub(super) struct Outbox {
     cluster: ClusterId,
     bytes_max: usize,
     control: BytesMut,
     small: VecDeque<BytesMut>,
-    /// An emptied tray, for the next one.
+    /// An empty buffer, kept for the next batch.
     spare: BytesMut,
     bulk: VecDeque<Frame>,
     /// Bytes in `small` and `bulk`.
     queued_bytes: usize,
-    /// Being written: these bytes, then this frame.
+    /// The bytes being written. `active_frame` follows them.
     active: BytesMut,
     active_frame: Option<Frame>,
-    /// A frame had no room beside a tray: it goes next.
+    /// A frame did not fit next to the last batch, so it goes next.
     frame_is_next: bool,
     stream: u32,
-    /// Messages that found no room.
+    /// Messages dropped because the outbox was full.
     dropped: u64,
 }
 
 impl Outbox {
-    /// An empty one that holds at most `bytes_max` bytes.
+    /// Creates an empty outbox that holds at most `bytes_max` bytes.
     pub(super) fn new(cluster: ClusterId, bytes_max: usize) -> Self {
         Self {
             cluster,
@@ -62,14 +63,15 @@ impl Outbox {
         }
     }
 
-    /// It holds at most so many bytes from now on. What is in it stays.
+    /// Sets the byte limit. Messages that are already queued are kept.
     pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
 
-    /// Adds a message, or drops it when there is no room. Returns how many bytes it takes on the wire.
+    /// Queues a message and returns its size on the wire. If the outbox is full, drops the message and returns 0.
     pub(super) fn push(&mut self, message: &Message) -> usize {
-        // Each message has a number of its own: what was pushed before a long one may be written between two slices of it.
+        // Each message gets its own stream number, because other messages may be written between two frames of a large
+        // one.
         self.stream = self.stream.wrapping_add(1).max(1);
         let encoded = wire::encode(self.cluster, self.stream, message);
         let bytes = encoded.len();
@@ -84,8 +86,8 @@ impl Outbox {
                 if self.small.back().is_none_or(|tray| tray.len() >= TRAY_BYTES) {
                     self.small.push_back(std::mem::take(&mut self.spare));
                 }
-                // Copying a small value is cheaper than two more pieces for the kernel to walk.
-                append(self.small.back_mut().expect("just made"), encoded.chunks());
+                // Copying a small value is cheaper than passing two more buffers to the kernel.
+                append(self.small.back_mut().expect("a batch was just added"), encoded.chunks());
             }
             Priority::Bulk => {
                 self.queued_bytes += bytes;
@@ -95,36 +97,37 @@ impl Outbox {
         bytes
     }
 
-    /// Adds a heartbeat. It goes first, and however much waits there is room for it.
+    /// Queues a heartbeat. It has the highest priority and is exempt from the byte limit.
     pub(super) fn push_heartbeat(&mut self, heartbeat: &Heartbeat) {
-        // Of a peer that takes nothing they would gather, and the newest says all.
+        // Do not let heartbeats accumulate for a peer that is not reading; one is enough.
         if self.control.is_empty() {
             self.control.extend_from_slice(&heartbeat.encode(self.cluster));
         }
     }
 
-    /// Bytes that wait.
+    /// Returns the number of queued bytes.
     pub(super) fn len(&self) -> usize {
         let active_frame = self.active_frame.as_ref().map_or(0, Frame::len);
         self.control.len() + self.queued_bytes + self.active.len() + active_frame
     }
 
-    /// Messages that found no room so far.
+    /// Returns the number of messages dropped so far because the outbox was full.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Forgets everything: the connection it was meant for is gone. What was half written must not be continued on
-    /// another one.
+    /// Discards all queued data because its connection is gone. A partly written frame must not be continued on another
+    /// connection.
     pub(super) fn clear(&mut self) {
         let before = std::mem::replace(self, Self::new(self.cluster, self.bytes_max));
         self.dropped = before.dropped;
     }
 
-    /// Writes as much as `write` takes, most urgent first. `Ok(true)` when everything is out.
+    /// Writes as much as `write` accepts, in priority order. Returns `Ok(true)` once the outbox is empty.
     ///
     /// # Errors
-    /// Those of `write`, but for `WouldBlock`, which gives `Ok(false)`, and `Interrupted`, after which it goes on.
+    /// Returns the errors of `write`, except `WouldBlock`, which yields `Ok(false)`, and `Interrupted`, which is
+    /// retried.
     pub(super) fn write(&mut self, mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>) -> io::Result<bool> {
         loop {
             self.load();
@@ -150,7 +153,8 @@ impl Outbox {
         }
     }
 
-    /// Loads the van when it is empty: all that is urgent, and behind it a tray of small messages, a frame of a long one, or both.
+    /// Selects the next data to write once the active buffers are empty: all control messages, followed by a batch of
+    /// small messages, a frame of a large one, or both.
     fn load(&mut self) {
         if !self.active.is_empty() || self.active_frame.is_some() {
             return;
@@ -167,7 +171,10 @@ impl Outbox {
         let frame_bytes = self.active_frame.as_ref().map_or(0, Frame::len);
         self.queued_bytes -= frame_bytes;
         self.frame_is_next = self.active_frame.is_none() && !self.bulk.is_empty();
-        assert!(tray_bytes + frame_bytes <= AHEAD_BYTES_MAX, "what is urgent waits for little");
+        assert!(
+            tray_bytes + frame_bytes <= AHEAD_BYTES_MAX,
+            "the data ahead of a control message must not exceed AHEAD_BYTES_MAX"
+        );
         if !self.control.is_empty() {
             self.control.extend_from_slice(&self.active);
             self.active.clear();
@@ -178,7 +185,7 @@ impl Outbox {
     fn advance(&mut self, mut written: usize) {
         let step = written.min(self.active.len());
         written -= step;
-        // `clear` keeps the memory for the next tray, where `advance` would give it up piece by piece.
+        // `clear` keeps the allocation for the next batch, whereas `advance` would give it up piece by piece.
         if step == self.active.len() {
             self.active.clear()
         } else {
@@ -232,7 +239,7 @@ mod tests {
     fn stranger() -> Message {
         message(Body::Identity(IdentityMessage::Stranger { boot: Boot(9) }))
     }
-    /// A socket that takes `per_call` bytes per call until `room` is used up.
+    /// Returns a mock socket that accepts `per_call` bytes per call until `budget` is exhausted.
     fn socket<'a>(
         taken: &'a mut Vec<u8>,
         per_call: usize,
@@ -271,7 +278,7 @@ mod tests {
             while !outbox.write(socket(&mut taken, per_call, &mut 100_000)).unwrap() {}
             assert_eq!(outbox.len(), 0);
             let arrived = decoded(&taken);
-            assert_eq!(arrived[0], stranger(), "control goes first");
+            assert_eq!(arrived[0], stranger(), "the control message arrives first");
             assert_eq!(arrived.len(), sent.len());
             assert!(sent.iter().all(|message| arrived.contains(message)));
         }
@@ -282,24 +289,28 @@ mod tests {
         let mut outbox = Outbox::new(CLUSTER, 16 << 20);
         outbox.push(&store(1, 1 << 20));
         let (mut taken, mut first) = (Vec::new(), 10);
-        assert!(!outbox.write(socket(&mut taken, usize::MAX, &mut first)).unwrap(), "the socket is full at once");
+        assert!(!outbox.write(socket(&mut taken, usize::MAX, &mut first)).unwrap(), "the socket fills up immediately");
         outbox.push(&stranger());
         outbox.push(&store(2, 100));
         while !outbox.write(socket(&mut taken, usize::MAX, &mut 1_000)).unwrap() {}
         let arrived = decoded(&taken);
         assert_eq!(arrived, [stranger(), store(2, 100), store(1, 1 << 20)]);
         let small_at = taken.windows(100).position(|window| window == [7; 100]);
-        assert!(small_at.is_some(), "the values are there");
+        assert!(small_at.is_some(), "the value was written");
         let mut decoder = Decoder::new(CLUSTER, Limits::default());
         let mut early = BytesMut::from(&taken[..FRAME_BYTES_MAX + 1_000]);
-        assert_eq!(decoder.next(&mut early), Ok(Some(stranger())), "within a frame of where it was sent");
+        assert_eq!(
+            decoder.next(&mut early),
+            Ok(Some(stranger())),
+            "the control message is delayed by at most one frame"
+        );
     }
 
     proptest::proptest! {
         #![proptest_config(proptest::prelude::ProptestConfig::with_cases(60))]
 
-        /// Whatever waits and however slowly the peer reads: behind the bytes that were taken when something urgent came there are
-        /// 64 KiB at most before it, and all else arrives too.
+        /// For any queue contents and read speed, at most 64 KiB are written between queuing a control message and
+        /// sending it, and all other messages arrive too.
         #[test]
         fn what_is_urgent_waits_behind_64_kib_at_most(
             sizes in proptest::collection::vec(proptest::prop_oneof![0usize..300, 300usize..17_000, 17_000usize..200_000], 1..60),
@@ -315,8 +326,8 @@ mod tests {
             let encoded = wire::encode(CLUSTER, outbox.stream + 1, &stranger()).into_bytes();
             let urgent = outbox.push(&stranger());
             while !outbox.write(socket(&mut taken, usize::MAX, &mut 50_000)).unwrap() {}
-            let at = taken.windows(urgent).position(|window| *window == encoded[..]).expect("it is there");
-            proptest::prop_assert!(at <= before + AHEAD_BYTES_MAX, "{} bytes went first", at - before);
+            let at = taken.windows(urgent).position(|window| *window == encoded[..]).expect("the control message was written");
+            proptest::prop_assert!(at <= before + AHEAD_BYTES_MAX, "{} bytes were written ahead of the control message", at - before);
             proptest::prop_assert_eq!(decoded(&taken).len(), sizes.len() + 1);
         }
     }
@@ -331,10 +342,10 @@ mod tests {
         assert!(outbox.len() <= 100_000);
         outbox.clear();
         assert_eq!(outbox.len(), 0);
-        assert_eq!(outbox.dropped(), 7, "what was lost stays counted");
+        assert_eq!(outbox.dropped(), 7, "clearing keeps the drop count");
         outbox.push(&stranger());
         let mut taken = Vec::new();
         assert!(outbox.write(socket(&mut taken, usize::MAX, &mut 1_000)).unwrap());
-        assert_eq!(decoded(&taken), [stranger()], "nothing of before");
+        assert_eq!(decoded(&taken), [stranger()], "nothing queued before the clear is sent");
     }
 }

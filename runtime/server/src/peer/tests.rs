@@ -1,4 +1,5 @@
-//! Two and three hosts on one thread, each with a listener, that learn of one another while they run.
+//! Peer transport tests: two or three hosts on one thread, each with its own listener, whose member lists change at
+//! runtime.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,14 +23,14 @@ use crate::stream::Stream;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A host that keeps what it hears.
+/// A test host that records what it receives.
 struct Host {
     id: NodeId,
     address: String,
     peers: RefCell<Peers>,
     heard: RefCell<Vec<(NodeId, Message)>>,
     connected: RefCell<BTreeSet<NodeId>>,
-    /// Whose walls it was told, and how old each reading was at most.
+    /// The peers that reported a wall-clock reading, each with the bound on the reading's age.
     walls: RefCell<Vec<(NodeId, time::Duration)>>,
 }
 
@@ -53,7 +54,7 @@ impl PeerHost for Host {
     }
 }
 
-/// Founded by 1 and 2 alone: whoever else comes was not there.
+/// Returns a bootstrap configuration with only nodes 1 and 2. Any other node joins later.
 fn founding() -> Founding {
     let member = |id| Member::new(NodeId(id), "z", format!("r{id}"));
     let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [2, 1, 2]);
@@ -72,7 +73,7 @@ async fn start(id: u32) -> Rc<Host> {
 }
 
 impl Host {
-    /// As a node learns it from its configuration or a notice.
+    /// Sets the member list, as a node does from its configuration or a notice.
     fn learns(&self, members: &[&Host]) {
         let members = members.iter().map(|member| (member.id, member.address.as_str()));
         let lost = self.peers.borrow_mut().set_members(members);
@@ -99,7 +100,7 @@ fn message(boot: u64) -> Message {
 async fn until(what: &str, is_so: impl Fn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !is_so() {
-        assert!(Instant::now() < end, "in vain: {what}");
+        assert!(Instant::now() < end, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -116,28 +117,28 @@ fn a_peer_that_was_not_at_the_founding_joins_speaks_and_goes() {
         one.learns(&[&one, &two]);
         two.learns(&[&one, &two]);
         nine.learns(&[&one, &two, &nine]);
-        until("the founders meet", || one.is_connected(&two) && two.is_connected(&one)).await;
+        until("the initial members are connected", || one.is_connected(&two) && two.is_connected(&one)).await;
         one.says(NodeId(9), 1);
-        assert_eq!(one.peers.borrow().counters().unreachable, 1, "nobody of that name yet, and no harm done");
-        // 1 calls 9 from now on, and 9 takes the call.
+        assert_eq!(one.peers.borrow().counters().unreachable, 1, "a message to an unknown node is counted and dropped");
+        // Node 1 now dials node 9, which accepts.
         one.learns(&[&one, &two, &nine]);
-        until("the new one is met", || one.is_connected(&nine) && nine.is_connected(&one)).await;
+        until("the new member is connected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
         one.says(NodeId(9), 2);
         nine.says(NodeId(1), 3);
-        until("both were heard", || !nine.heard.borrow().is_empty() && !one.heard.borrow().is_empty()).await;
+        until("both messages have arrived", || !nine.heard.borrow().is_empty() && !one.heard.borrow().is_empty()).await;
         assert_eq!(nine.heard.borrow()[..], [(NodeId(1), message(2))]);
         assert_eq!(one.heard.borrow()[..], [(NodeId(9), message(3))]);
-        assert!(one.is_connected(&two), "the others were left alone");
-        // It goes, and the connection with it; what is said to it afterwards is lost, and what it says refused.
+        assert!(one.is_connected(&two), "other connections are unaffected");
+        // Removing a member closes its connection. Later messages to it are dropped, and its own are refused.
         one.learns(&[&one, &two]);
         assert!(!one.is_connected(&nine));
-        until("the other side sees it", || !nine.is_connected(&one)).await;
+        until("the removed member sees the disconnect", || !nine.is_connected(&one)).await;
         one.says(NodeId(9), 4);
         assert_eq!(one.peers.borrow().counters().unreachable, 2);
         one.learns(&[&one, &two, &nine]);
-        until("it comes back", || one.is_connected(&nine) && nine.is_connected(&one)).await;
+        until("the member has reconnected", || one.is_connected(&nine) && nine.is_connected(&one)).await;
         one.says(NodeId(9), 5);
-        until("it is heard again", || nine.heard.borrow().contains(&(NodeId(1), message(5)))).await;
+        until("the member receives messages again", || nine.heard.borrow().contains(&(NodeId(1), message(5)))).await;
         assert!(!nine.heard.borrow().contains(&(NodeId(1), message(4))));
     });
 }
@@ -148,15 +149,16 @@ fn a_peer_that_moves_is_called_where_it_is() {
         let (one, two) = (start(1).await, start(2).await);
         one.learns(&[&one, &two]);
         two.learns(&[&one, &two]);
-        until("they meet", || one.is_connected(&two)).await;
-        // The same member at another address: another process that took its disk over.
+        until("the two nodes are connected", || one.is_connected(&two)).await;
+        // The same member at a new address: another process that took over its disk.
         let moved = start(2).await;
         moved.learns(&[&one, &moved]);
         one.learns(&[&one, &moved]);
-        until("it is called where it is", || moved.is_connected(&one) && one.is_connected(&moved)).await;
-        until("the old place is left", || !two.is_connected(&one)).await;
+        until("the new address is connected", || moved.is_connected(&one) && one.is_connected(&moved)).await;
+        until("the old connection is closed", || !two.is_connected(&one)).await;
         one.says(NodeId(2), 1);
-        until("it is heard there", || moved.heard.borrow().contains(&(NodeId(1), message(1)))).await;
+        until("the message has arrived at the new address", || moved.heard.borrow().contains(&(NodeId(1), message(1))))
+            .await;
         assert!(two.heard.borrow().is_empty());
     });
 }
@@ -167,20 +169,20 @@ fn who_is_no_peer_is_refused_by_name() {
         let two = start(2).await;
         let one = start(1).await;
         two.learns(&[&one, &two]);
-        // 1 stands in the founding record; 9 stands nowhere.
+        // Unlike node 1, these ids are not in the bootstrap configuration or the member list.
         for stranger in [9, 3] {
             let mut stream = Stream::plain(TcpStream::connect(&two.address).await.unwrap()).unwrap();
             let hello = Hello::new(&founding(), NodeId(stranger), NodeId(2));
             stream.write_all(&hello.encode()).await.unwrap();
             let mut answer = bytes::BytesMut::with_capacity(1_024);
             while stream.read(&mut answer).await.unwrap() > 0 {}
-            assert!(!answer.is_empty(), "it hears who it spoke to before it is hung up on");
+            assert!(!answer.is_empty(), "a refused node receives the hello before it is disconnected");
         }
-        until("both are counted", || two.peers.borrow().counters().refused == 2).await;
-        // A founder that was removed is as strange as they are.
+        until("both refusals are counted", || two.peers.borrow().counters().refused == 2).await;
+        // A removed bootstrap member is refused like any unknown node.
         two.learns(&[&two]);
         one.learns(&[&one, &two]);
-        until("1 is refused", || two.peers.borrow().counters().refused >= 3).await;
+        until("node 1 is refused", || two.peers.borrow().counters().refused >= 3).await;
         assert!(!one.is_connected(&two));
     });
 }

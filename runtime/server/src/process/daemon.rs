@@ -1,4 +1,5 @@
-//! `quorate serve` as a process: logs, the admin port, signals, one line when it serves.
+//! The `quorate serve` process: sets up logging, the admin port and signal handling, and announces when the node is
+//! serving.
 
 use std::cell::OnceCell;
 use std::io::Write;
@@ -20,12 +21,13 @@ use crate::config::{Problems, Settings};
 use crate::driver::{Pulse, accept_inside};
 use crate::observe::metrics::Metrics;
 
-/// Runs a node as a process of its own, until a signal ends it or it is to rejoin: logs to stderr, one line on stdout
-/// when clients are served, the admin port on a thread of its own, and an abort at the first panic. `load` reads the
-/// configuration again when SIGHUP asks for it.
+/// Runs a node as this process, until a signal stops it or it must rejoin.
+///
+/// Logs to stderr, prints one line on stdout once clients are served, serves the admin port on its own thread, and
+/// aborts on the first panic. `load` rereads the configuration on SIGHUP.
 ///
 /// # Errors
-/// [`ServeError`]; its [`ServeError::exit_code`] is the process's.
+/// Returns a [`ServeError`], whose [`ServeError::exit_code`] is the exit code of the process.
 pub fn run(
     config: Settings,
     load: impl Fn() -> Result<Settings, Problems> + Send + 'static,
@@ -37,11 +39,11 @@ pub fn run(
     }
     let is_serving = Arc::new(AtomicBool::new(false));
     let mut asked = signals::listen(load, Arc::clone(&is_serving))
-        .map_err(|source| ServeError::System { what: "signals cannot be listened for", source })?;
+        .map_err(|source| ServeError::System { what: "cannot install signal handlers", source })?;
     let metrics = Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), build_commit(), "1"));
     let (begun, pulse) = (Instant::now(), Arc::new(OnceLock::<Arc<Pulse>>::new()));
     let seen = Arc::clone(&pulse);
-    // A start that replays a long log is alive although nothing turns yet.
+    // Report progress before the event loop runs, so that a node replaying a long WAL counts as alive.
     let turns = move || seen.get().map_or_else(|| begun.elapsed().as_millis() as u64, |pulse| pulse.turns());
     let status = Status::new(Arc::clone(&metrics), config.view(), config.admin_token.clone(), turns);
     let status = Arc::new(status);
@@ -52,7 +54,7 @@ pub fn run(
     let (name, cluster) = (config.name.clone(), config.sections.cluster.name.clone());
     let (mut running, host) = (config.clone(), OnceCell::new());
     let started = |serving: &Serving| {
-        // A second start in this process cannot be: the cells are ours.
+        // The node starts only once per process, so these cells are still empty.
         let _ = pulse.set(serving.host.pulse());
         let _ = host.set(Rc::clone(&serving.host));
         opened.follow(serving.host.watch_cluster());
@@ -65,9 +67,9 @@ pub fn run(
     };
     let stop = async {
         loop {
-            match asked.recv().await.expect("the thread that hears signals never ends") {
+            match asked.recv().await.expect("the signal thread never exits") {
                 Asked::Settings(new) => {
-                    let host = host.get().expect("it is waited for once the node serves");
+                    let host = host.get().expect("the stop future is polled only after the node has started");
                     reload::apply(&mut running, *new, host);
                 }
                 Asked::End(ended) => {
@@ -90,8 +92,8 @@ fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAd
     let Serving { client, peer, took, replayed, keyspaces, .. } = serving;
     let took = took.as_millis();
     let admin = admin.map(|address| format!(", admin http://{address}")).unwrap_or_default();
-    // The one line on stdout, for people and for whoever started this process. It is no matter of the node's whether
-    // they take it, or when.
+    // The only line on stdout, for people and for the parent process. It is written on its own thread so that a slow or
+    // absent reader cannot block the node.
     let line =
         format!("quorate {name} of {cluster} serves clients on {client}, peers on {peer}{admin} (after {took} ms)");
     let say = move || drop(writeln!(std::io::stdout(), "{line}"));
@@ -99,7 +101,7 @@ fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<SocketAd
     info!(ev = "node.start", name, cluster, %client, %peer, replayed, keyspaces, "serving");
 }
 
-/// The admin port on a thread of its own, so that it answers also when the driver hangs.
+/// Serves the admin port on its own thread, so that it responds even if the event loop hangs.
 fn serve_admin(address: &str, status: Arc<Status>) -> Result<SocketAddr, ServeError> {
     let bind = |source| ServeError::Bind { what: "health checks", address: address.to_owned(), source };
     let listener = admin::bind(address).map_err(bind)?;
@@ -113,10 +115,10 @@ fn serve_admin(address: &str, status: Arc<Status>) -> Result<SocketAddr, ServeEr
     };
     let report = move || {
         if let Err(error) = serve() {
-            error!(ev = "admin", "the admin port does not answer: {error}");
+            error!(ev = "admin", "the admin server has failed: {error}");
         }
     };
     let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(report);
-    thread.map_err(|source| ServeError::System { what: "the admin thread cannot be started", source })?;
+    thread.map_err(|source| ServeError::System { what: "cannot start the admin thread", source })?;
     Ok(bound)
 }

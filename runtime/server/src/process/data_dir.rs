@@ -21,14 +21,14 @@ use quorate_storage::{DiskOptions, StartError, marker};
 use crate::config::{Config, EngineSettings, Problems, Settings};
 
 /// Points `node.data_dir` at the old location if this node's data is only there, and adds a warning that
-/// [`Config::check`] passes on. Writes nothing in either location. A configuration that fails that check is left as it
-/// is.
+/// [`Config::check`] passes on. Writes nothing in either location. A configuration that fails that check is left
+/// unchanged.
 ///
 /// # Errors
-/// [`Problems`], naming both locations, if the operator has to choose.
+/// Returns [`Problems`], naming both locations, if the operator has to choose.
 pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     let Some(written) = config.unanchored_data_dir().map(str::to_owned) else { return Ok(()) };
-    // The caller reports what is wrong with it.
+    // The caller reports the configuration errors.
     let Ok(settings) = config.check() else { return Ok(()) };
     let EngineSettings::Lsm(options) = &settings.engine else { return Ok(()) };
     let (old, new) = (Path::new(&written), settings.data_dir());
@@ -44,7 +44,7 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
     let (old_path, new_path) = (whole(old), whole(new));
     let (old_path, new_path) = (old_path.display(), new_path.display());
     let both = format!("node.data_dir {written:?} means {new_path}, but release 303aaef took it to mean {old_path}");
-    let advice = "set node.data_dir to the absolute path of the right one";
+    let advice = "set node.data_dir to the absolute path of the correct one";
     let in_new = read(new, options).ok().filter(|contents| !contents.has_keys);
     match (in_old, in_new) {
         (_, None) => config.warn(format!("{both}; both hold data, and the first is used; {advice}")),
@@ -70,7 +70,7 @@ fn read(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> 
 }
 
 fn belongs_to(contents: &Contents, settings: &Settings) -> bool {
-    // Its identity cannot be read yet. The start checks it after it has finished the migration.
+    // The identity cannot be read yet. Startup checks it after finishing the migration.
     let is_being_installed = matches!(contents.task, Some(Task::FinishMigration));
     let is_ours = |identity: &IdentityRecord| {
         identity.me == settings.me && identity.founding.cluster() == settings.founding.cluster()

@@ -1,12 +1,12 @@
 //! Joining a cluster through a seed address.
 //!
-//! A node whose configuration names no members asks a seed for the bootstrap record, the member list and a free id. If a
-//! member has its name, it takes that member's id. On an empty disk it then asks to be admitted
-//! ([`quorate_core::Node::blank`]). A free id is not reserved, so the node asks the seeds again until it is admitted, and
-//! restarts if another node got its id.
+//! A node whose configuration lists no members asks a seed for the bootstrap configuration, the member list and a free
+//! id. If a member has the node's name, the node takes that member's id. On an empty disk it then requests admission
+//! ([`quorate_core::Node::blank`]). A free id is not reserved, so the node keeps asking the seeds until it is admitted,
+//! and restarts if another node got its id.
 //!
-//! A member keeps the member list in its data directory and starts from it without a seed: its log records who joined and
-//! left, but not the addresses of the initial members.
+//! A member stores the member list in its data directory and starts from it without a seed. The list is needed because
+//! the Raft log records joins and removals, but not the addresses of the initial members.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use crate::config::Settings;
 use crate::peer::Invitation;
 use crate::view::{Cluster, ClusterView, MemberView};
 
-/// The pause after nobody has answered.
+/// Pause after no seed has responded.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often a node that waits to be admitted checks that its id is still free.
+/// How often a node that awaits admission checks that its id is still free.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: Magic = *b"QMEMBER1";
 
-/// The same settings with what is known of the cluster; as long as it takes somebody to say it, where the data directory does not.
-/// Meanwhile `clients` are told that there is nothing to wait for.
+/// Returns `settings` completed with the cluster's description, from the data directory or else from a seed. Waits as
+/// long as necessary for a seed, and meanwhile answers `clients` with a `LOADING` error.
 pub(super) async fn join(settings: Settings, clients: &TcpListener) -> Settings {
     let invitation = match remembered(&settings) {
         Some(invitation) => invitation,
@@ -45,8 +45,8 @@ pub(super) async fn join(settings: Settings, clients: &TcpListener) -> Settings 
     invited(settings, invitation)
 }
 
-/// Writes down who is in the cluster whenever that changes, once this node is one of them: before, the number that it asks with may
-/// still go to another.
+/// Saves the member list to the data directory whenever it changes. Starts only once this node is a member, because
+/// until then its id may still go to another node.
 pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::Receiver<Arc<ClusterView>>) {
     let (path, mut written) = (path(&data_dir), Vec::new());
     loop {
@@ -59,7 +59,7 @@ pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::
             {
                 Ok(()) => written = view.members().to_vec(),
                 Err(error) => {
-                    warn!(ev = "node.join", "cannot write {}: {error}; a start may need a seed", path.display())
+                    warn!(ev = "node.join", "cannot write {}: {error}; the next start may need a seed", path.display())
                 }
             }
         }
@@ -69,7 +69,7 @@ pub(super) async fn remember(data_dir: PathBuf, name: String, mut views: watch::
     }
 }
 
-/// Resolves if the seeds offer this node another id while it waits to be admitted; otherwise never.
+/// Resolves if the seeds offer this node a different id while it awaits admission; otherwise never.
 pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
     let is_waiting = || matches!(cluster.standing(), Standing::Starting | Standing::Joining);
     while !settings.seeds.is_empty() && is_waiting() {
@@ -81,7 +81,7 @@ pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
         if offered != settings.me && is_waiting() {
             warn!(
                 ev = "node.join",
-                "another node has the id {}; restarting to join with the id {}", settings.me.0, offered.0
+                "another node has taken id {}; restarting to join with id {}", settings.me.0, offered.0
             );
             return;
         }
@@ -89,7 +89,7 @@ pub(super) async fn until_id_is_taken(settings: &Settings, cluster: &Cluster) {
     std::future::pending().await
 }
 
-/// The id of the member with this name, or else a free one.
+/// Returns the id of the member with this name, or else a free id.
 fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> NodeId {
     let known = || members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address));
     let own = known().find(|member| member.name == name).map(|member| member.id);
@@ -98,7 +98,7 @@ fn offered_id(Invitation { members, free, .. }: &Invitation, name: &str) -> Node
     own.or(unused).expect("there are more ids than members")
 }
 
-/// The settings that [`join`] returns without asking a seed, if the data directory has the member list.
+/// Returns the settings that [`join`] would return without asking a seed, if the data directory has the member list.
 pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
     remembered(settings).map(|invitation| invited(settings.clone(), invitation))
 }
@@ -107,7 +107,7 @@ fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("members")
 }
 
-/// What the data directory knows of the cluster that the configuration names.
+/// Returns the saved member list, if it belongs to the configured cluster.
 fn remembered(settings: &Settings) -> Option<Invitation> {
     let (founding, members, free) = atomic_file::read(&path(settings.data_dir()), &MAGIC)?;
     Some(Invitation { founding, members, free }).filter(|known| known.founding.cluster() == settings.founding.cluster())
@@ -127,7 +127,7 @@ async fn ask_seeds(settings: &Settings) -> Invitation {
                 Err(error) => {
                     let reason = format!("{seed}: {error}");
                     if !told.contains(&reason) {
-                        warn!(ev = "node.join", seed, "cannot ask who is in the cluster: {error}");
+                        warn!(ev = "node.join", seed, "cannot fetch the member list from the seed: {error}");
                         told += &reason;
                     }
                 }
@@ -139,14 +139,14 @@ async fn ask_seeds(settings: &Settings) -> Invitation {
 
 async fn turn_away(clients: &TcpListener) -> std::convert::Infallible {
     let answer = |mut client: TcpStream| async move {
-        // To close with a request unread would reset the connection, and the answer with it.
+        // Closing with an unread request would reset the connection and discard the reply.
         let _request = client.read(&mut [0; 1_024]).await?;
         client.write_all(b"-LOADING this node waits for one of cluster.seeds to answer; ask another member\r\n").await
     };
     loop {
         match clients.accept().await {
             Ok((client, _)) => drop(spawn_local(tokio::time::timeout(PAUSE, answer(client)))),
-            // No file to spare.
+            // Probably out of file descriptors.
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }
@@ -157,8 +157,9 @@ fn invited(settings: Settings, invitation: Invitation) -> Settings {
     let Invitation { founding, members, .. } = invitation;
     let known = members.into_iter().filter_map(|(id, address)| MemberView::from_address(NodeId(id), &address));
     let mut members: Vec<MemberView> = known.collect();
-    info!(ev = "node.join", members = members.len(), %me, "the cluster is known");
-    let view = MemberView::from_address(me, &settings.applicant.address()).expect("the configuration was checked");
+    info!(ev = "node.join", members = members.len(), %me, "obtained the member list");
+    let view = MemberView::from_address(me, &settings.applicant.address())
+        .expect("the address was validated with the configuration");
     members.retain(|member| member.id != me);
     members.push(view);
     Settings { me, founding, names_keyspaces: false, members, ..settings }

@@ -1,8 +1,8 @@
 //! Waits out the read leases of the previous run when `timeouts.lease` or `timeouts.election` has changed.
 //!
-//! A voter protects outstanding leases for as long as its settings say. With other settings it could help elect a leader
-//! that evicts a replica too early; see [`Config::lease_horizon`]. The file `lease-settings` in the data directory holds
-//! the values of the last run. Without the file they are assumed to be unchanged.
+//! A voter protects outstanding leases for as long as its settings require. With different settings it could help elect
+//! a leader that evicts a replica too early; see [`Config::lease_horizon`]. The file `lease-settings` in the data
+//! directory holds the values of the last run. If the file is missing, they are assumed to be unchanged.
 
 use std::path::Path;
 
@@ -37,8 +37,8 @@ pub(super) async fn adopt(data_dir: &Path, config: &Config) {
     if let Err(error) = atomic_file::replace(&path, &MAGIC, &current).and_then(|()| atomic_file::sync_folder(&path)) {
         warn!(
             ev = "disk.error",
-            "cannot write {}: {error}; before a restart with another timeouts.lease or timeouts.election, leave this node \
-             stopped for the sum of both",
+            "cannot write {}: {error}; before restarting with a different timeouts.lease or timeouts.election, \
+             leave this node stopped for the sum of both",
             path.display()
         );
     }

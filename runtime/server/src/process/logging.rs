@@ -1,6 +1,6 @@
-//! The log of a node: lines to standard error that cost it nothing, whoever reads them.
+//! Logging to standard error. Writing a line never blocks the node, even if the reader is slow.
 //!
-//! Level and form can change while it runs. A panic is logged like everything else before the process ends.
+//! The level and format can be changed at runtime. A panic is logged like any other event before the process aborts.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
@@ -23,22 +23,22 @@ type Filtered = tracing_subscriber::layer::Layered<Log, Registry>;
 
 static RUNNING: OnceLock<(Handle<Form, Registry>, Handle<EnvFilter, Filtered>)> = OnceLock::new();
 
-/// From now on events are logged as told.
+/// Installs the global logger with the given settings.
 pub(super) fn start(log: &LogSection) {
     let ((form, form_handle), (filter, filter_handle)) = (Log::new(form(log)), Reloadable::new(filter(log)));
-    // Somebody who has set up logs before keeps them.
+    // If a logger is already installed, keep it.
     if tracing_subscriber::registry().with(form).with(filter).with(log_tail()).try_init().is_ok() {
         let _ = RUNNING.set((form_handle, filter_handle));
     }
     stderr().tell_lost_by(|lines| {
-        warn!(ev = "log.lost", lines, "nobody took the log for a while: {lines} lines are missing before this one");
+        warn!(ev = "log.lost", lines, "the log reader fell behind: {lines} lines were dropped before this one");
     });
 }
 
-/// From now on events are logged so.
+/// Applies new log settings.
 pub(super) fn change(log: &LogSection) {
     if let Some((form_handle, filter_handle)) = RUNNING.get() {
-        // They fail only once the log is gone, at the end of the process.
+        // Reloading fails only if the logger has been dropped, at process exit.
         let _ = form_handle.reload(form(log));
         let _ = filter_handle.reload(filter(log));
     }
@@ -61,17 +61,17 @@ fn form(log: &LogSection) -> Form {
     }
 }
 
-/// A wrong thought of ours must not go on serving: the reason is logged, as far as anybody reads, and the process ends
-/// without unwinding.
+/// Installs a panic hook that logs the panic and aborts without unwinding, because a node with a violated assumption
+/// must not keep serving. The log line is best effort.
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         if is_fenced() {
-            // A library met damage that it did not expect: whoever called it knows what to do.
+            // A library panicked on corrupt data inside a guarded call; the caller catches and handles it.
             return;
         }
         let trace = Backtrace::capture();
         let trace = if trace.status() == BacktraceStatus::Captured { format!("\n{trace}") } else { String::new() };
-        error!(ev = "node.panic", "this is a defect of ours, and the node stops before it does harm: {panic}{trace}");
+        error!(ev = "node.panic", "internal error (a bug in Quorate); aborting to protect the data: {panic}{trace}");
         stderr().flush(READER_PATIENCE);
         std::process::abort();
     }));

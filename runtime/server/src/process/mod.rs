@@ -1,16 +1,17 @@
-//! One process: from settings to a serving node, and back to an orderly end.
+//! Server lifecycle: from settings to a serving node, and on to a graceful shutdown.
 //!
 //! ```text
-//! bind (clear errors first) -> recover the disk -> found, recover, or stay blank -> serve -> drain -> flush -> end
+//! bind (to fail early) -> recover the disk -> bootstrap, resume, or stay fenced -> serve -> drain -> flush -> exit
 //! ```
 //!
-//! Everything of the node runs on the thread that calls [`serve`], in one single-threaded runtime; beside it there are
-//! only threads that wait for the disk.
+//! The node runs in a single-threaded runtime on the thread that calls [`serve`]. The only additional threads wait for
+//! disk I/O.
 //!
-//! [`run`] is the whole process as `quorate serve` means it: logs, admin port, signals, [`serve`].
+//! [`run`] is the complete `quorate serve` process: logging, the admin endpoint, signal handling and [`serve`].
 //!
-//! What must not start does not: a data directory of another node or another founding record, a directory that another
-//! process works in, a log that has lost what nobody else holds. Each is told with what, where, and what to do.
+//! The server refuses to start if the data directory belongs to another node or another bootstrap configuration, if
+//! another process is using it, or if the log has lost data that no other node holds. Each error states the problem,
+//! the location and the remedy.
 
 mod daemon;
 mod data_dir;
@@ -53,114 +54,113 @@ use crate::peer::{PeerHost, Peers, call, listen};
 use crate::view::Cluster;
 use recover::{Recovered, recover};
 
-/// File descriptors kept for peers, files and the admin port.
+/// File descriptors reserved for peers, data files and the admin endpoint.
 const FILES_RESERVED: u64 = 64;
 
-/// Where a started server can be reached.
+/// Information about a server that has started.
 #[derive(Clone, Debug)]
 pub struct Serving {
-    /// Clients.
+    /// The address for client connections.
     pub client: SocketAddr,
-    /// Peers.
+    /// The address for peer connections.
     pub peer: SocketAddr,
-    /// How long the start took.
+    /// The time that startup took.
     pub took: Duration,
-    /// Records that were replayed.
+    /// The number of log records replayed.
     pub replayed: u64,
-    /// The keyspaces, as a person reads them.
+    /// A human-readable description of the keyspaces.
     pub keyspaces: String,
     /// The driver.
     pub host: Rc<Host>,
 }
 
-/// Why a server has ended in order.
+/// The reason for a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped<T> {
-    /// Whoever runs it has asked for that.
+    /// The caller of [`serve`] requested the shutdown.
     Asked(T),
-    /// Its operator has given up its data, or another node took the id that it was joining with. It is to be started again at
-    /// once, and then asks to be admitted.
+    /// The operator discarded the node's data, or another node took the ID that it was joining with. Restart the server
+    /// immediately; it then asks to be admitted.
     ToRejoin,
 }
 
-/// Why a server did not start, or had to stop. Nothing unacknowledged was promised to anybody.
+/// The reason why a server failed to start or had to stop. No guarantee applies to requests that were not acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// A port cannot be had.
+    /// A listening socket could not be bound.
     #[error("cannot listen for {what} on {address}: {source}")]
     Bind {
-        /// Clients or peers.
+        /// The kind of listener: clients or peers.
         what: &'static str,
-        /// Which address.
+        /// The address to bind.
         address: String,
-        /// What the system said.
+        /// The operating system error.
         source: std::io::Error,
     },
     /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// What is in it cannot be opened.
-    #[error("the data in {} cannot be opened: {source}. Nothing was changed; mend what it names, or restore this \
-             directory", data_dir.display())]
+    /// The stored data cannot be opened.
+    #[error("the data in {} cannot be opened: {source}. Nothing was changed; fix the reported problem, or restore this \
+         directory", data_dir.display())]
     Store {
-        /// Where.
+        /// The affected directory.
         data_dir: PathBuf,
-        /// Why.
+        /// The cause.
         source: StartError,
     },
-    /// Acknowledged state is gone.
-    #[error("acknowledged state is lost: {what} of the log in {} cannot be read any more. This node must not serve, \
-             since it would deny writes that it acknowledged; put back what is missing, if there is a \
-             copy of it", log.display())]
+    /// Acknowledged state was lost.
+    #[error("acknowledged state is lost: {what} of the log in {} can no longer be read. This node must not serve, \
+         because it would be missing writes that it acknowledged; restore the missing data if you have a backup", log.display())]
     Lost {
-        /// Which records.
+        /// A description of the lost records.
         what: String,
-        /// Where.
+        /// The affected directory.
         log: PathBuf,
     },
-    /// The data directory belongs to somebody else.
-    #[error("the data in {} belongs to {theirs} of cluster {cluster:016x}, and the configuration says that this is \
-             {ours}: one of the two paths is wrong", data_dir.display())]
+    /// The data directory belongs to another node.
+    #[error("the data in {} belongs to {theirs} of cluster {cluster:016x}, but the configuration is for {ours}; check \
+         the paths of the data directory and the configuration file", data_dir.display())]
     OtherNode {
-        /// Where.
+        /// The affected directory.
         data_dir: PathBuf,
-        /// Whose it is.
+        /// The node that owns the data.
         theirs: NodeId,
-        /// Of which cluster.
+        /// The ID of that node's cluster.
         cluster: u64,
-        /// Who we are told to be.
+        /// The node ID from the configuration.
         ours: NodeId,
     },
-    /// The configuration changed since the cluster was founded.
-    #[error("the members, partitions or keyspaces of the configuration differ from those that the data in {} was \
-             founded with. Restore the configuration: members come and go by quorate cluster add and remove, and the \
-             rest cannot be changed", data_dir.display())]
+    /// The configuration has changed since the cluster was bootstrapped.
+    #[error("the configured members, partitions or keyspaces differ from those that the data in {} was bootstrapped \
+         with. Restore the original configuration: use quorate cluster add and remove to change members; the other \
+         settings cannot be changed", data_dir.display())]
     OtherFounding {
-        /// Where.
+        /// The affected directory.
         data_dir: PathBuf,
     },
-    /// The data directory holds what a node without a log would never look at.
-    #[error("{} holds the data of a node with engine \"lsm\", and the configuration says engine \"memory\", which would \
-             begin anew without it: restore storage.engine, or choose another data directory", data_dir.display())]
+    /// The data directory holds data that the configured in-memory engine would ignore.
+    #[error("{} holds the data of a node with engine \"lsm\", but the configuration selects engine \"memory\", which \
+         would start empty and ignore it; restore storage.engine, or choose another data directory", data_dir.display())]
     OtherEngine {
-        /// Where.
+        /// The affected directory.
         data_dir: PathBuf,
     },
-    /// What is written does not go where the next start will look.
-    #[error("{0}. This node has stopped, so that nothing is acknowledged that the next start would not find")]
+    /// Writes no longer reach the location that the next start will read.
+    #[error("{0}. This node has stopped to avoid acknowledging writes that would be missing after a restart")]
     Storage(Failure),
-    /// The system refused something ordinary.
+    /// Another operating system call failed.
     #[error("{what}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// What the system said.
+        /// The operating system error.
         source: std::io::Error,
     },
 }
 
 impl ServeError {
-    /// Whether the data directory has lost something that it had acknowledged.
+    /// Returns whether the error means that acknowledged data was lost.
     fn is_damage(&self) -> bool {
         match self {
             Self::Lost { .. } => true,
@@ -175,7 +175,7 @@ impl ServeError {
         }
     }
 
-    /// Whether it will work again once there is room on the disk, or a file to spare.
+    /// Returns whether the error is transient: a retry will succeed once disk space or a file descriptor is available.
     fn is_for_want_of_room(&self) -> bool {
         match self {
             Self::Store { source, .. } => source.is_for_want_of_room(),
@@ -190,7 +190,7 @@ impl ServeError {
         }
     }
 
-    /// The code that the process should end with.
+    /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Bind { .. } | Self::OtherNode { .. } | Self::OtherFounding { .. } | Self::OtherEngine { .. } => 2,
@@ -199,11 +199,11 @@ impl ServeError {
     }
 }
 
-/// Serves until `stop` resolves or the node is told to rejoin, then drains and ends in order. `started` is called once
-/// when clients are served.
+/// Serves until `stop` resolves or the node has to rejoin, then drains and shuts down gracefully. Calls `started` once,
+/// when the server begins to accept clients.
 ///
 /// # Errors
-/// [`ServeError`].
+/// See [`ServeError`].
 pub fn serve<T>(
     settings: Settings,
     metrics: Arc<Metrics>,
@@ -214,7 +214,7 @@ pub fn serve<T>(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(system("the runtime cannot be started"))?;
+        .map_err(system("cannot start the async runtime"))?;
     let local = LocalSet::new();
     local.block_on(&runtime, serve_here(settings, metrics, started, stop))
 }
@@ -230,7 +230,9 @@ async fn serve_here<T>(
     let clients = bind("clients", &settings.sections.listen.client).await?;
     let callers = bind("peers", &settings.sections.listen.peer).await?;
     let address = |listener: &TcpListener| {
-        listener.local_addr().map_err(|source| ServeError::System { what: "a socket has no address", source })
+        listener
+            .local_addr()
+            .map_err(|source| ServeError::System { what: "cannot get the local address of a socket", source })
     };
     let (client, peer) = (address(&clients)?, address(&callers)?);
     let wakeup = Arc::new(Notify::new());
@@ -281,27 +283,29 @@ async fn serve_here<T>(
     meeting.abort();
     driving.abort();
     if let Err(failure) = host.flush_storage() {
-        error!(ev = "disk.error", "{failure}; the next start replays the log");
+        error!(ev = "disk.error", "{failure}; the log will be replayed at the next start");
     }
     Ok(stopped)
 }
 
-/// Answers what was asked, for so long at most.
+/// Waits up to `timeout` for the requests in progress to complete.
 async fn drain(host: &Host, driving: &mut JoinHandle<Result<(), Failure>>, within: Duration) -> Result<(), ServeError> {
-    info!(ev = "node.stop", "stopping: no new requests are taken");
+    info!(ev = "node.stop", "stopping: no longer accepting new requests");
     tokio::select! {
         biased;
         driven = driving => return Err(ServeError::Storage(failure_of(driven))),
         () = host.drain() => {}
         () = tokio::time::sleep(within) => {
-            warn!(ev = "node.stop", clients = host.figures().clients, "some clients were not answered in time");
+            warn!(ev = "node.stop", clients = host.figures().clients, "drain timed out: some client requests were not answered");
         }
     }
     Ok(())
 }
 
-/// Calls peers and answers their calls, until this node is refused. Then it has nothing to say to anybody, and must not look as if
-/// it were there; nor take the connections of a sound member whose twin it is.
+/// Dials peers and accepts their connections until this node is permanently fenced.
+///
+/// It then closes all peer connections. A fenced node must not appear to be available, or take over the connections of
+/// a healthy member with the same identity.
 async fn meet_peers(host: Rc<Host>, cluster: Rc<Cluster>, callers: TcpListener, connect_timeout: Duration) {
     tokio::select! {
         biased;
@@ -315,20 +319,22 @@ async fn meet_peers(host: Rc<Host>, cluster: Rc<Cluster>, callers: TcpListener, 
     });
 }
 
-/// A recording that cannot begin keeps no node from serving.
+/// Starts the node recording, if configured. A failure is logged and does not prevent the node from serving.
 fn record(host: &Host, settings: &Settings) {
     let record = &settings.sections.record;
     if record.node.is_empty() {
         return;
     }
     match host.record(Path::new(&record.node), record.max_bytes.0) {
-        Ok(()) => info!(ev = "record.begin", "recorded in {}: quorate replay {}", record.node, record.node),
-        Err(error) => warn!(ev = "record.end", "cannot record in {}: {error}", record.node),
+        Ok(()) => {
+            info!(ev = "record.begin", "recording to {}; replay it with: quorate replay {}", record.node, record.node)
+        }
+        Err(error) => warn!(ev = "record.end", "cannot record to {}: {error}", record.node),
     }
 }
 
-/// Recovers, as soon as the disk has the little room that it takes: to end for want of it would only have somebody start
-/// this process again and again.
+/// Recovers the node, retrying while the disk lacks the small amount of space that recovery needs. Exiting instead
+/// would only cause a restart loop.
 async fn recover_with_room(
     settings: &Settings,
     wakeup: &Arc<Notify>,
@@ -337,7 +343,7 @@ async fn recover_with_room(
     loop {
         match recover(settings, wakeup, troubles) {
             Err(error) if error.is_for_want_of_room() => {
-                let reason = format!("this node cannot start without room on its disk: {error}");
+                let reason = format!("this node cannot start until its disk has free space: {error}");
                 troubles.begin(TroubleKind::DiskFull, settings.data_dir(), None, reason);
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
@@ -349,10 +355,10 @@ async fn recover_with_room(
     }
 }
 
-/// How often a node that has no room to start looks again.
+/// Interval between recovery attempts while the disk is full.
 const ROOM_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// How the driver's task ended: it runs for ever, or fails.
+/// Extracts the failure from the driver task's result. The task ends only by failing; a panic is propagated.
 fn failure_of(driven: Result<Result<(), Failure>, tokio::task::JoinError>) -> Failure {
     match driven {
         Ok(Err(failure)) => failure,
@@ -366,7 +372,8 @@ async fn bind(what: &'static str, address: &str) -> Result<TcpListener, ServeErr
     listener.map_err(|source| ServeError::Bind { what, address: address.to_owned(), source })
 }
 
-/// Raises the limit of open files as far as it goes, and keeps some for everybody who is no client.
+/// Raises the open file limit to its maximum and returns the number of client connections that fit after
+/// `FILES_RESERVED`.
 fn clients_max(wanted: usize) -> usize {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -380,7 +387,10 @@ fn clients_max(wanted: usize) -> usize {
     let room = limit.current.unwrap_or(u64::MAX).saturating_sub(FILES_RESERVED).max(1);
     let allowed = wanted.min(usize::try_from(room).unwrap_or(usize::MAX));
     if allowed < wanted {
-        warn!(ev = "client.limit", wanted, allowed, "fewer client connections: raise the limit of open files");
+        warn!(
+            ev = "client.limit",
+            wanted, allowed, "the number of client connections is capped by the open file limit; raise that limit"
+        );
     }
     allowed
 }

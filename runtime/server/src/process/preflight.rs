@@ -1,4 +1,4 @@
-//! The checks of a start, applied to a data directory without changing it: `quorate serve --check-config`.
+//! `quorate serve --check-config`: runs the startup checks on a data directory without modifying it.
 
 use std::path::Path;
 
@@ -13,12 +13,12 @@ use super::recover::{check_identity, check_lost, refuse_to_forget, store_error};
 use super::{ServeError, join, quarantine};
 use crate::config::{EngineSettings, Settings};
 
-/// Checks the data directory as a start would, and returns warnings for the operator, such as a pending migration.
+/// Checks the data directory as startup would, and returns warnings for the operator, such as a pending migration.
 ///
-/// It writes nothing in the directory, and a node may be running on it.
+/// It writes nothing in the directory, so a node may be running on it.
 ///
 /// # Errors
-/// The [`ServeError`] that would keep the node from serving.
+/// Returns the [`ServeError`] that would keep the node from serving.
 pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     let data_dir = settings.data_dir();
     let EngineSettings::Lsm(options) = &settings.engine else {
@@ -39,7 +39,7 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
         .map_err(|error| store_error(data_dir, error))
         .and_then(|contents| check_lost(data_dir, &contents.lost).map(|()| contents));
     let Contents { identity, task, .. } = match inspected {
-        // Files that change while they are read can look damaged.
+        // Files that change while they are being read can look corrupt.
         Err(error) if is_running => {
             warnings.push(format!("{shown} could not be checked while it is in use: {error}"));
             return Ok(warnings);
@@ -56,8 +56,8 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     Ok(warnings)
 }
 
-/// Fails if this user cannot write to the directory. One that cannot be created is only a warning: configurations are
-/// often checked before the directory is set up, or on another machine.
+/// Fails if this user cannot write to the directory. A directory that cannot be created is only a warning, because
+/// configurations are often checked before the directory is set up, or on another machine.
 fn check_access(data_dir: &Path) -> Result<Option<String>, DirectoryError> {
     let may_write = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).map_err(std::io::Error::from);
     if !data_dir.exists() {
@@ -79,7 +79,7 @@ fn check_owner(settings: &Settings, identity: &IdentityRecord) -> Result<(), Ser
     }
     match join::without_seeds(settings) {
         Some(settings) => check(&settings),
-        // Only a seed could tell this node's id and the bootstrap record.
+        // Only a seed could supply this node's id and the bootstrap configuration, so check just the cluster id.
         None if identity.founding.cluster() == settings.founding.cluster() => Ok(()),
         None => check(settings),
     }
@@ -95,7 +95,7 @@ fn describe(data_dir: &Path, task: &Task) -> String {
         ),
         Task::FinishMigration => format!("the migration of {shown} was interrupted, and the next start finishes it"),
         Task::RepairTree(fault) => format!(
-            "the tree in {shown} is damaged ({fault}); the next start rebuilds it from the log if it can, and \
+            "the LSM tree in {shown} is corrupt ({fault}); the next start rebuilds it from the WAL if possible, and \
              otherwise keeps what is readable"
         ),
     }

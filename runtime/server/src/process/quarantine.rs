@@ -1,9 +1,11 @@
-//! Data that must not count any more, set aside on an operator's word, so that the node can begin a new life.
+//! Sets a fenced node's data aside at an operator's request, so that the node can start a new incarnation.
 //!
-//! Log and tree move to a folder `aside-1`, `aside-2`, ... of the data directory, which may be a disk of its own.
-//! Nothing is deleted. The running node only notes the order, by an empty folder; the next start carries it out, while
-//! nothing is open, and gives the folder its number last. So a crash at any moment leaves the order standing, and never
-//! half of the data in use.
+//! The WAL and the LSM tree move to a directory `aside-1`, `aside-2`, ... inside the data directory, which may be a
+//! separate file system. Nothing is deleted.
+//!
+//! The running node only records the request, by creating an empty directory. The next start moves the data while no
+//! file is open, and gives the directory its number last. A crash at any point therefore leaves the request pending,
+//! and the node never runs on half of its data.
 
 use std::fs;
 use std::io;
@@ -12,40 +14,41 @@ use std::path::{Path, PathBuf};
 use quorate_storage::atomic_file::sync_folder;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
 
-/// The folder of an order that is not carried out yet.
+/// The directory that marks a pending request.
 const ORDERED: &str = "aside-next";
 
-/// Notes durably that the next start is to set the data aside.
+/// Durably records that the next start must set the data aside.
 pub(super) fn order(data_dir: &Path) -> Result<(), DirectoryError> {
     let ordered = data_dir.join(ORDERED);
     fs::create_dir_all(&ordered).and_then(|()| sync_folder(&ordered)).map_err(failed("create", &ordered))
 }
 
-/// Whether the next start sets the data aside.
+/// Returns whether the next start will set the data aside.
 pub(super) fn is_ordered(data_dir: &Path) -> bool {
     data_dir.join(ORDERED).exists()
 }
 
-/// Sets the data aside if that was ordered; returns where it is.
+/// Sets the data aside if that was requested, and returns its new location.
 pub(super) fn carry_out(data_dir: &Path) -> Result<Option<PathBuf>, DirectoryError> {
     let (ordered, log) = (data_dir.join(ORDERED), data_dir.join("log"));
     if !ordered.exists() {
         return Ok(None);
     }
     let _lock = log.exists().then(|| DirectoryLock::acquire(&log)).transpose()?;
-    // Whatever else lies there is not ours to move.
+    // Move only this node's storage, and leave any other files alone.
     let is_data = |name: &String| name == "log" || name == "tree" || name.starts_with("tree.");
     for name in names(data_dir).map_err(failed("list", data_dir))?.into_iter().filter(is_data) {
         let (from, to) = (data_dir.join(&name), ordered.join(&name));
         fs::rename(&from, &to).and_then(|()| sync_folder(&to)).map_err(failed("set aside", &from))?;
     }
     let mut numbered = (1..).map(|number| data_dir.join(format!("aside-{number}")));
-    let aside = numbered.find(|aside| !aside.exists()).expect("there are more numbers than folders");
+    let aside = numbered.find(|aside| !aside.exists()).expect("some number is unused");
     fs::rename(&ordered, &aside).and_then(|()| sync_folder(&aside)).map_err(failed("rename", &ordered))?;
     Ok(Some(aside))
 }
 
-/// Whether an earlier life has left its data here: then its cluster exists, and is not to be founded again.
+/// Returns whether data of an earlier incarnation was set aside here. If so, the cluster already exists and must not be
+/// bootstrapped again.
 pub(super) fn has_earlier_life(data_dir: &Path) -> bool {
     names(data_dir).is_ok_and(|names| names.iter().any(|name| name.starts_with("aside-")))
 }
@@ -77,7 +80,7 @@ mod tests {
         }
         assert!(carry_out(data).unwrap().is_none() && !has_earlier_life(data));
         order(data).unwrap();
-        // A start has come so far.
+        // Simulate a start that crashed after moving one directory.
         fs::rename(data.join("tree"), data.join(ORDERED).join("tree")).unwrap();
         assert_eq!(sorted(&carry_out(data).unwrap().unwrap()), "log tree tree.ledger");
         assert!(carry_out(data).unwrap().is_none() && has_earlier_life(data));

@@ -1,4 +1,5 @@
-//! From a data directory to a node: whose it is, what was lost, and who may found.
+//! Startup recovery: opens the data directory, checks its owner and any data loss, and decides whether the node
+//! bootstraps, recovers or joins.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,17 +20,20 @@ use tokio::sync::Notify;
 use super::{ServeError, quarantine};
 use crate::config::{EngineSettings, Settings};
 
-/// A node as its disk left it.
+/// A node and its storage, recovered from the data directory.
 pub(super) struct Recovered {
     pub(super) node: Node,
     pub(super) engine: Engine<FileDisk>,
     pub(super) replayed: u64,
-    /// What the cluster was founded with: where the configuration names no keyspaces, those of the data directory.
+    /// The cluster's bootstrap configuration. If the node's configuration lists no keyspaces, these come from the data
+    /// directory.
     pub(super) founding: Founding,
 }
 
-/// The node that a data directory makes. Where that has lost acknowledged state and others hold it, the node runs shut
-/// out: it touches nothing and answers for nothing, but it can say so, and be told to begin a new life.
+/// Recovers a node from its data directory.
+///
+/// If the directory has lost acknowledged state and there are other members, the node starts fenced. It then neither
+/// touches the data nor serves requests, but it can report the problem and be told to rejoin.
 pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
     if matches!(settings.engine, EngineSettings::Lsm(_)) {
         marker::check(settings.data_dir())?;
@@ -37,7 +41,7 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Trou
     if let Some(aside) = quarantine::carry_out(settings.data_dir())? {
         warn!(
             ev = "node.rejoin",
-            "the data of this node's last life is in {}; delete it when it is not wanted any more",
+            "the data of this node's previous incarnation was moved to {}; delete it when it is no longer needed",
             aside.display()
         );
     }
@@ -51,7 +55,7 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Trou
     }
 }
 
-/// Opens what the data directory holds, and decides how the node begins: founded, recovered, or blank.
+/// Opens the data directory and decides how the node starts: bootstrapping, recovering, or without an identity.
 fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
     let Settings { me, founding, node: config, .. } = settings;
@@ -84,8 +88,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
     let Opened { mut facts, recovered, replayed, lost, cut } = opened;
     check_lost(settings.data_dir(), &lost)?;
     if let Some(cut) = cut {
-        warn!(ev = "node.start", segment = %cut.segment, "an unfinished write at the end of the log was cut; nothing \
-              in it had been acknowledged");
+        warn!(ev = "node.start", segment = %cut.segment, "truncated a torn write at the end of the WAL; none of it had been acknowledged");
     }
     // Until a node is admitted, its id is only a proposal and it holds no data.
     let is_joining =
@@ -98,7 +101,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
         Some(identity) => {
             check_identity(settings, identity.me, &identity.founding)?;
             match identity.stage {
-                // Nobody has let it in: its operator forgot at the first start that it was to found.
+                // The node was never admitted: the operator forgot `cluster.bootstrap` on the first start.
                 IdentityStage::Joining if bootstrap => {
                     theirs = None;
                     found()
@@ -108,17 +111,17 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, troubles: &Troubles) -> Resul
                 }
             }
         }
-        // Only a directory that nothing was ever written to may found a member.
+        // Only a directory that has never been written to may bootstrap a member.
         None if bootstrap && recovered == LogPosition(0) => found(),
         None => blank(),
     };
     marker::write(settings.data_dir())?;
-    // A founding that began anew, if it did, is the configuration's.
+    // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
     let founding = theirs.filter(|theirs| keeps(settings, theirs)).unwrap_or_else(|| founding.clone());
     Ok(Recovered { node, engine: Engine::Disk(Box::new(store)), replayed, founding })
 }
 
-/// Migrates a data directory of format 1. One that the node would refuse is left as it is.
+/// Migrates a data directory of format 1. A directory that the node would reject is left unchanged.
 fn migrate(settings: &Settings, options: &DiskOptions) -> Result<(), ServeError> {
     let data_dir = settings.data_dir();
     let failed = |error| store_error(data_dir, error);
@@ -145,7 +148,7 @@ pub(super) fn check_lost(data_dir: &Path, lost: &[Lost]) -> Result<(), ServeErro
     if lost.is_empty() { Ok(()) } else { Err(ServeError::Lost { what: name_lost(lost), log: data_dir.join("log") }) }
 }
 
-/// A node without a log must not begin anew where one with a log has left its data.
+/// Fails if the directory holds data of the disk engine, which a node with the memory engine would silently ignore.
 pub(super) fn refuse_to_forget(data_dir: &Path) -> Result<(), ServeError> {
     let holds = |name: &str| std::fs::read_dir(data_dir.join(name)).is_ok_and(|mut entries| entries.next().is_some());
     match holds("log") || holds("tree") {
@@ -166,8 +169,8 @@ pub(super) fn check_identity(settings: &Settings, theirs: NodeId, founding: &Fou
     Ok(())
 }
 
-/// Whether a data directory may keep the keyspaces it was founded with: the configuration names none, and all else fits.
-/// So a changed default never keeps a running cluster from starting.
+/// Returns whether a data directory may keep the keyspaces it was bootstrapped with: the configuration lists none, and
+/// everything else matches. A change of the default keyspaces therefore never stops an existing cluster from starting.
 fn keeps(settings: &Settings, theirs: &Founding) -> bool {
     let ours = &settings.founding;
     let rest = |founding: &Founding| (founding.cluster(), founding.partitions(), founding.rf());
@@ -182,15 +185,15 @@ fn name_lost(lost: &[Lost]) -> String {
         .map(|Lost { first, last, .. }| match last {
             Some(last) if last == first => format!("record {first}"),
             Some(last) => format!("records {first} to {last}"),
-            None => format!("everything from record {first} on"),
+            None => format!("all records from {first} on"),
         })
         .collect();
     if lost.len() > NAMED {
-        names.push(format!("{} more places", lost.len() - NAMED));
+        names.push(format!("{} more ranges", lost.len() - NAMED));
     }
     names.join(", ")
 }
 
 fn entropy() -> Result<u64, ServeError> {
-    getrandom::u64().map_err(|error| ServeError::System { what: "no randomness", source: error.into() })
+    getrandom::u64().map_err(|error| ServeError::System { what: "cannot obtain random bytes", source: error.into() })
 }

@@ -1,5 +1,5 @@
-//! What a running node takes over from a configuration that was read again: `[log]` and `[limits]`. Everything else that
-//! changed is named, and waits for a restart.
+//! Configuration reload: applies changes to `[log]` and `[limits]` to a running node. Any other change is logged and
+//! takes effect at the next restart.
 
 use std::rc::Rc;
 
@@ -9,10 +9,11 @@ use super::{clients_max, logging};
 use crate::config::{Sections, Settings};
 use crate::driver::Host;
 
-/// Sections that take effect at once.
+/// The sections that take effect without a restart.
 const RELOADED: [&str; 2] = ["log", "limits"];
 
-/// Takes over what can be taken over, and says what was and what was not. `running` is what the node runs on.
+/// Applies the reloadable settings of `new`, updates `running` to match, and logs which changes were applied and which
+/// need a restart.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: &Rc<Host>) {
     let (changed, waiting) = changes(running, &new);
     let limits = &new.sections.limits;
@@ -22,15 +23,15 @@ pub(super) fn apply(running: &mut Settings, new: Settings, host: &Rc<Host>) {
     running.sections.log = new.sections.log;
     running.sections.limits = new.sections.limits;
     match changed.as_slice() {
-        [] => info!(ev = "config.reload", "the configuration was read again; nothing in [log] or [limits] has changed"),
-        changed => info!(ev = "config.reload", "the configuration was read again; changed: {}", changed.join(", ")),
+        [] => info!(ev = "config.reload", "configuration reloaded; no changes in [log] or [limits]"),
+        changed => info!(ev = "config.reload", "configuration reloaded; changed: {}", changed.join(", ")),
     }
     if !waiting.is_empty() {
-        warn!(ev = "config.reload", "needs a restart: {}", waiting.join(", "));
+        warn!(ev = "config.reload", "these changes need a restart: {}", waiting.join(", "));
     }
 }
 
-/// Which keys differ: those that take effect at once, and those that need a restart.
+/// Returns the keys that differ: first those that take effect immediately, then those that need a restart.
 fn changes(running: &Settings, new: &Settings) -> (Vec<String>, Vec<String>) {
     let differs = |(section, key, _): &&(&str, &str, &str)| {
         running.sections.show(section, key) != new.sections.show(section, key)

@@ -1,15 +1,15 @@
-//! What the system's signals mean to a node.
+//! Signal handling.
 //!
-//! | signal | meaning |
+//! | signal | effect |
 //! |---|---|
-//! | SIGTERM, SIGINT, SIGQUIT | answer what was asked and end; a second one, or one during the start, ends at once |
-//! | SIGHUP | read the configuration again |
-//! | every other that would end a process by default and is sent by mistake | nothing; the log says so once |
+//! | SIGTERM, SIGINT, SIGQUIT | finish in-flight requests and exit; a second signal, or one during startup, exits immediately |
+//! | SIGHUP | reload the configuration |
+//! | other signals that terminate by default and could be sent by mistake | ignored, and logged once |
 //!
-//! SIGPIPE is ignored before `main`. Signals that tell of a fault in the process itself (SIGSEGV, SIGABRT and their
-//! like) keep their meaning.
+//! SIGPIPE is ignored before `main`. Signals that report a fault in the process itself, such as SIGSEGV and SIGABRT,
+//! keep their default action.
 //!
-//! They are heard by a thread of their own, so that they also count while the node's thread replays a log.
+//! A dedicated thread receives the signals, so they also work while the node's thread is replaying the WAL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::config::{Problems, Settings};
 
-/// Which signal ended the process in order.
+/// The signal that caused a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// SIGINT or SIGQUIT.
@@ -33,36 +33,36 @@ pub enum Ended {
     Terminated,
 }
 
-/// What a signal asks of the node.
+/// The action that a signal requests.
 #[derive(Debug)]
 pub(super) enum Asked {
     End(Ended),
-    /// These hold from now on, as far as they can without a restart.
+    /// Apply these settings, as far as possible without a restart.
     Settings(Box<Settings>),
 }
 
-/// Signals that mean nothing here, and would end a process that does not say so.
+/// Signals that have no meaning here but would terminate the process by default.
 const MEANINGLESS: &[i32] = &[SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXCPU, SIGXFSZ];
-/// The same for those that only Linux has: SIGSTKFLT, SIGPWR and the real-time signals that the C library leaves to
+/// The Linux-only signals of that kind: SIGSTKFLT, SIGPWR and the real-time signals that the C library leaves to
 /// programs.
 #[cfg(target_os = "linux")]
 const MEANINGLESS_ON_LINUX: [std::ops::RangeInclusive<i32>; 3] = [16..=16, 30..=30, REALTIME_FIRST..=64];
-/// musl keeps one more for itself than glibc does.
+/// The first available real-time signal. musl reserves one more than glibc.
 #[cfg(target_os = "linux")]
 const REALTIME_FIRST: i32 = if cfg!(target_env = "musl") { 35 } else { 34 };
 #[cfg(not(target_os = "linux"))]
 const MEANINGLESS_ON_LINUX: [std::ops::RangeInclusive<i32>; 0] = [];
 
-/// Listens from now on. `load` reads the configuration; `is_serving` says whether there is anything to end in order.
+/// Starts the signal thread. `load` reads the configuration; `is_serving` says whether a graceful shutdown is needed.
 pub(super) fn listen(
     load: impl Fn() -> Result<Settings, Problems> + Send + 'static,
     is_serving: Arc<AtomicBool>,
 ) -> std::io::Result<UnboundedReceiver<Asked>> {
     let signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
     for ignored in MEANINGLESS.iter().copied().chain(MEANINGLESS_ON_LINUX.into_iter().flatten()) {
-        // Sandboxes and debuggers keep some for themselves: those never come here.
+        // Sandboxes and debuggers reserve some signals, which then never reach this process.
         if let Err(error) = signals.add_signal(ignored) {
-            debug!(ev = "signal", signal = ignored, "this signal cannot be ignored here: {error}");
+            debug!(ev = "signal", signal = ignored, "cannot ignore this signal: {error}");
         }
     }
     let (sender, asked) = unbounded_channel();
@@ -82,23 +82,26 @@ fn hear(
         match signal {
             SIGINT | SIGQUIT | SIGTERM => {
                 if is_ending || !is_serving.load(Ordering::Relaxed) {
-                    info!(ev = "node.stop", signal, "ended at once; the next start replays the log");
+                    info!(ev = "node.stop", signal, "exiting immediately; the next start replays the WAL");
                     stderr().flush(READER_PATIENCE / 10);
                     exit(128 + signal);
                 }
                 is_ending = true;
-                // Nobody listens any more once the node has ended by itself.
+                // The receiver is gone if the node has already stopped by itself.
                 let _ = sender.send(Asked::End(if signal == SIGTERM { Ended::Terminated } else { Ended::Interrupted }));
             }
             SIGHUP => match load() {
                 Ok(settings) => drop(sender.send(Asked::Settings(Box::new(settings)))),
                 Err(Problems(problems)) => {
                     let problems = problems.join("; ");
-                    warn!(ev = "config.reload", "the configuration cannot be used, and the old one stays: {problems}");
+                    warn!(
+                        ev = "config.reload",
+                        "the new configuration is invalid, so the old one stays in effect: {problems}"
+                    );
                 }
             },
             other if told.insert(other) => {
-                info!(ev = "signal", signal = other, "this signal means nothing to a node and is ignored");
+                info!(ev = "signal", signal = other, "ignored a signal that has no meaning for a node");
             }
             _ => {}
         }

@@ -1,17 +1,17 @@
-//! Who is at the other end of a connection.
+//! Per-connection client state: identity, protocol version and reply mode.
 
 use super::reply::Protocol;
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::{Instant, Now};
 
-/// What a connection asks for where its requests say nothing.
+/// A connection's default consistency levels, for requests that specify none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ConnectionLevels {
     pub(super) read: Consistency,
     pub(super) write: Consistency,
 }
 
-/// What a client said of itself, and how it wants to be spoken to.
+/// A client's self-reported identity and its connection settings.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) protocol: Protocol,
@@ -21,11 +21,11 @@ pub(super) struct Client {
     pub(super) lib_name: String,
     pub(super) lib_version: String,
     pub(super) wants_replies: bool,
-    /// The levels of reads and of writes that name none, where the keyspace has levels.
+    /// Default levels for reads and writes, in keyspaces that support levels.
     pub(super) levels: ConnectionLevels,
-    /// The reply of the next request is unwanted.
+    /// Whether to suppress the reply to the next request.
     pub(super) skips_next: bool,
-    /// A `MULTI` was refused, and its `EXEC` has not come.
+    /// Whether a `MULTI` was rejected and its `EXEC` has not arrived yet.
     pub(super) is_in_refused_transaction: bool,
     peer: String,
     born: Instant,
@@ -51,23 +51,23 @@ impl Client {
         }
     }
 
-    /// Another request begins.
+    /// Marks the start of the next request.
     pub(super) fn begin_request(&mut self) {
         self.skips_this = std::mem::take(&mut self.skips_next);
     }
 
-    /// Whether this request's reply is unwanted.
+    /// Returns whether the reply to the current request is suppressed.
     pub(super) fn is_silent(&self) -> bool {
         self.skips_this || !self.wants_replies
     }
 
-    /// The connection as new; authenticated already where nobody needs to be.
+    /// Resets the connection to its initial state. `is_authenticated` is true if no password is required.
     pub(super) fn reset(&mut self, is_authenticated: bool) {
         let peer = std::mem::take(&mut self.peer);
         *self = Self::new(self.id, peer, is_authenticated, self.born);
     }
 
-    /// One line of `CLIENT INFO`.
+    /// Returns the `CLIENT INFO` line.
     pub(super) fn line(&self, now: Now) -> String {
         let Self { id, peer, name, lib_name, lib_version, .. } = self;
         let age = now.monotonic.since(self.born).as_micros() / 1_000_000;

@@ -1,14 +1,14 @@
-//! What a command is: one row of the table in `commands.rs`.
+//! The definition of a command: one row of the command table.
 
 use super::decode::Request;
 use super::exchange::{Access, Exchange, Turn};
 
-/// Carries a command out: writes its reply, now or when its turn has come.
+/// Executes a command and writes its reply, immediately or once the earlier replies have been written.
 pub(super) type Handler = fn(&mut Exchange, &mut Turn<'_>, &Request<'_>);
-/// Carries a command over keys out, or says what is wrong with it: an error line.
+/// Executes a command on keys, or returns the error line for an invalid request.
 pub(super) type KeyHandler = fn(&mut Exchange, &mut Turn<'_>, &Request<'_>) -> Result<(), String>;
 
-/// What a command does, and what it is to the checks that come before it.
+/// A command's handler and its class, which determines the checks that run before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     /// Reads keys.
@@ -17,16 +17,16 @@ pub(super) enum Action {
     Write(KeyHandler),
     /// Reads keys, then writes them.
     ReadThenWrite(KeyHandler),
-    /// Tells something at once.
+    /// Replies immediately.
     Answer(Handler),
-    /// Changes the connection itself: waits until every earlier request is answered.
+    /// Changes the connection's state, and so waits until all earlier requests are answered.
     Connection(Handler),
-    /// Like `Connection`, and allowed before authentication.
+    /// Like `Connection`, but also allowed before authentication.
     Greeting(Handler),
 }
 
 impl Action {
-    /// What it does with its keys, if it has any.
+    /// Returns how the command accesses its keys, if it has any.
     pub(super) fn access(&self) -> Option<Access> {
         match self {
             Self::Read(_) => Some(Access::Read),
@@ -37,38 +37,39 @@ impl Action {
     }
 }
 
-/// One row of the table.
+/// One row of the command table.
 #[derive(Debug)]
 pub(super) struct Command {
-    /// In lower case.
+    /// The name, in lower case.
     pub(super) name: &'static str,
-    /// Arguments, the name included: exactly so many, or at least as many as its negative.
+    /// Number of arguments including the name, as in Redis: exact if positive, and a minimum if negative.
     pub(super) arity: i32,
     pub(super) action: Action,
-    /// First key, last key (from the end when negative), step; zeros when there is none.
+    /// Positions of the first and last key (negative counts from the end) and the step between keys; all zero if there
+    /// are no keys.
     pub(super) keys: [i32; 3],
     pub(super) group: &'static str,
     pub(super) summary: &'static str,
 }
 
 impl Command {
-    /// What a request does with its keys, if it has any.
+    /// Returns how `request` accesses its keys, if it has any.
     pub(super) fn access(&self, request: &Request<'_>) -> Option<Access> {
         let keeps = || (3..request.len()).any(|at| request.arg(at).eq_ignore_ascii_case(b"keepttl"));
         match self.action.access() {
-            // How long the old value lasts is read first.
+            // `KEEPTTL` must first read the old value's TTL.
             Some(Access::Write) if keeps() => Some(Access::ReadThenWrite),
             access => access,
         }
     }
 
-    /// Whether so many arguments, the name included, can be right.
+    /// Returns whether the command accepts `args` arguments, including the name.
     pub(super) fn takes(&self, args: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { args >= wanted } else { args == wanted }
     }
 
-    /// Where the keys stand among so many arguments.
+    /// Returns the positions of the keys in a request with `args` arguments.
     pub(super) fn key_places(&self, args: usize) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] = self.keys;
         let end = if last < 0 { args as i32 + last } else { last };
@@ -76,7 +77,7 @@ impl Command {
         places.step_by(step.max(1) as usize).map(|place| place as usize)
     }
 
-    /// The flags of `COMMAND`.
+    /// Returns the flags reported by `COMMAND`.
     pub(super) fn flags(&self) -> &'static [&'static str] {
         match self.action {
             Action::Read(_) => &["readonly", "fast"],

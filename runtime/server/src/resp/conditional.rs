@@ -1,27 +1,27 @@
-//! What came of a command that looks at a key and writes it in one step, as its client is told.
+//! Replies to atomic read-modify-write commands.
 
 use super::reply::Writer;
 use bytes::Bytes;
 use quorate_core::io::effect::Outcome;
 use quorate_core::types::chain_update::number_of;
 
-/// What the answer is made of.
+/// The kind of reply that a command expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Told {
-    /// `OK`, or nothing where the condition does not hold.
+    /// `OK`, or null if the condition does not hold.
     Done,
-    /// The value that was there.
+    /// The previous value.
     Before,
-    /// 1, or 0 where the condition does not hold.
+    /// 1, or 0 if the condition does not hold.
     Flag,
-    /// The number that it is now: so much more than before.
+    /// The new number: the previous one plus this increment.
     Sum(i64),
-    /// How long the value is now: so many bytes longer than before.
+    /// The new length: the previous one plus this many bytes.
     Length(usize),
 }
 
 impl Told {
-    /// Whether the value that was there is a part of it.
+    /// Returns whether the reply depends on the previous value.
     pub(super) const fn needs_value(self) -> bool {
         match self {
             Self::Before | Self::Sum(_) | Self::Length(_) => true,
@@ -30,13 +30,14 @@ impl Told {
     }
 }
 
-/// The answer, or why there is none: a value that comes as it is stands behind what the writer has written.
+/// Writes the reply or error for `outcome` and returns `None`. If the reply is the previous value, returns that
+/// instead, for the caller to append without copying.
 pub(super) fn tell(told: Told, outcome: Outcome, writer: &mut Writer<'_>) -> Option<Option<Bytes>> {
     let (is_done, there) = match outcome {
         Outcome::Stored => (true, None),
         Outcome::Changed { before } => (true, before),
         Outcome::Unmet { held } => (false, held),
-        other => unreachable!("{other:?} is no end of an attempt"),
+        other => unreachable!("{other:?} is not an outcome of a conditional write"),
     };
     match told {
         Told::Before => return Some(there),
@@ -44,12 +45,14 @@ pub(super) fn tell(told: Told, outcome: Outcome, writer: &mut Writer<'_>) -> Opt
         Told::Done => writer.null(),
         Told::Flag => writer.integer(i64::from(is_done)),
         Told::Sum(by) if is_done => {
-            let before = there.map_or(0, |value| number_of(&value).expect("a number was added to it"));
+            let before = there.map_or(0, |value| {
+                number_of(&value).expect("the increment succeeded, so the previous value was an integer")
+            });
             writer.integer(before + by);
         }
         Told::Sum(_) => writer.error("ERR value is not an integer or out of range"),
         Told::Length(more) if is_done => writer.integer((there.map_or(0, |value| value.len()) + more) as i64),
-        Told::Length(_) => writer.error("ERR the value would be longer than storage.max_value; nothing was written"),
+        Told::Length(_) => writer.error("ERR the resulting value would exceed storage.max_value; nothing was written"),
     }
     None
 }

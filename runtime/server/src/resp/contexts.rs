@@ -1,31 +1,32 @@
-//! What a connection has seen of keys.
+//! Per-connection cache of causal contexts, and session tokens.
 //!
-//! Redis clients know no contexts: they read, and write what should be there instead. So a `SET` of a key whose writers need
-//! not know of each other replaces what its own connection has read or written of the key before, and stands beside everything
-//! else. `Q.PUT` says itself what it replaces.
+//! Redis clients do not pass causal contexts: they read a key and then overwrite it. In a siblings keyspace, a `SET`
+//! therefore supersedes what its own connection has previously read or written of that key, and becomes a sibling of
+//! everything else. `Q.PUT` passes its context explicitly.
 //!
-//! A *session* remembers all keys, and no read of it shows less than what it has seen. `Q.SESSION` tells a token for that,
-//! with which another connection, to another node, goes on where this one is.
+//! A *session* remembers the contexts of keys in all keyspaces, and its reads never return anything older than what it
+//! has seen. `Q.SESSION` returns a token with which another connection, to any node, can resume the session.
 
 use super::token::{NotAToken, Tokens};
 use quick_cache::unsync::Cache;
 use quorate_core::types::id::Key;
 use quorate_core::types::version::CausalContext;
 
-/// About so many keys are remembered; a `SET` of one that was forgotten stands beside what is there.
+/// Approximate number of keys remembered. A `SET` of an evicted key creates a sibling.
 const KEYS_MAX: usize = 1_024;
 
-/// A token tells of so many bytes of keys and contexts at most, those of the newest writes.
+/// Maximum bytes of keys and contexts in a session token. The newest writes take priority.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
-/// What the seal of a session's token stands for, in place of a key.
+/// The value that replaces the key when a session token is authenticated.
 const OF_SESSION: &[u8] = b"";
 
-/// See the module's page. Takes no room before there is something to remember.
+/// The causal contexts that one connection has seen. Allocates nothing until the first is stored. See the module
+/// documentation.
 #[derive(Default)]
 pub(super) struct Contexts {
     known: Option<Box<Cache<Key, CausalContext>>>,
-    /// All keys are remembered, and reads ask for what was seen.
+    /// Whether session mode is on: contexts of all keys are remembered, and reads pass them along.
     pub(super) is_session: bool,
 }
 
@@ -36,17 +37,17 @@ impl std::fmt::Debug for Contexts {
 }
 
 impl Contexts {
-    /// An answer told what its client has seen of a key now.
+    /// Stores the context that a response returned for `key`.
     pub(super) fn remember(&mut self, key: Key, context: CausalContext) {
         self.known.get_or_insert_with(|| Box::new(Cache::new(KEYS_MAX))).insert(key, context);
     }
 
-    /// What was seen of a key last.
+    /// Returns the latest context seen for `key`.
     pub(super) fn get(&self, key: &Key) -> Option<CausalContext> {
         self.known.as_ref()?.get(key).cloned()
     }
 
-    /// The session as text.
+    /// Encodes the session as a token.
     pub(super) fn token(&self, tokens: &Tokens) -> String {
         let mut known: Vec<_> = self.known.iter().flat_map(|known| known.iter()).collect();
         known.sort_by_key(|(_, context)| std::cmp::Reverse(context.summary().newest()));
@@ -55,7 +56,11 @@ impl Contexts {
             let (key, context) = (key.bytes(), context.to_bytes());
             if bytes.len() + 4 + key.len() + context.len() <= TOKEN_BYTES_MAX {
                 for part in [&key[..], &context] {
-                    bytes.extend(u16::try_from(part.len()).expect("both fit a token").to_le_bytes());
+                    bytes.extend(
+                        u16::try_from(part.len())
+                            .expect("the key and context are within TOKEN_BYTES_MAX")
+                            .to_le_bytes(),
+                    );
                     bytes.extend(part);
                 }
             }
@@ -63,10 +68,10 @@ impl Contexts {
         tokens.seal_bytes(OF_SESSION, bytes)
     }
 
-    /// Goes on where the session of a token was.
+    /// Resumes the session encoded in `token`.
     ///
     /// # Errors
-    /// [`NotAToken`]: nothing was taken in.
+    /// Returns [`NotAToken`] if the token is invalid. The state is then unchanged.
     pub(super) fn resume(&mut self, tokens: &Tokens, token: &[u8]) -> Result<(), NotAToken> {
         let bytes = tokens.open_bytes(OF_SESSION, token)?;
         let (mut rest, mut known) = (&bytes[..], Vec::new());
@@ -81,7 +86,7 @@ impl Contexts {
     }
 }
 
-/// The next part of a session's bytes, which has its length before it.
+/// Splits the next length-prefixed field off the front of `rest`.
 fn part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
     let (length, after) = rest.split_first_chunk().ok_or(NotAToken)?;
     let (part, after) = after.split_at_checked(usize::from(u16::from_le_bytes(*length))).ok_or(NotAToken)?;

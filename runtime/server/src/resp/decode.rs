@@ -1,82 +1,83 @@
-//! Requests out of bytes: arrays of bulk strings, and inline commands for whoever types by hand.
+//! Incremental RESP request parser: arrays of bulk strings, and inline commands as typed in a terminal.
 //!
-//! A request grows in the connection's read buffer until its last byte is there. The decoder keeps its place between
-//! reads, so no byte is looked at twice beyond the 32 of a length line, and remembers where each argument lies, so
-//! nothing is copied to decode it. There is no recursion: a request is one array of strings and nothing deeper.
+//! A request accumulates in the connection's read buffer until it is complete. The decoder keeps its position between
+//! reads, so it rescans at most the 32 bytes of a length line. It records the range of each argument, so decoding
+//! copies nothing. There is no recursion, because a request is a flat array of strings.
 //!
-//! Every length is checked against [`Bounds`] when it is declared, before anything is set aside for it.
+//! Every declared length is checked against [`Bounds`] before any memory is reserved for it.
 //!
-//! Whoever speaks HTTP or TLS to this port is told so ([`Malformed::Http`], [`Malformed::Tls`]); nothing that follows
-//! is read as a command.
+//! A client that sends HTTP or TLS to this port gets a specific error ([`Malformed::Http`], [`Malformed::Tls`]), and
+//! none of its further bytes are parsed as commands.
 
 use bytes::Bytes;
 use std::fmt;
 use std::ops::Range;
 
-/// How much a request may be. Smaller for a client that has not authenticated.
+/// Size limits for a request. They are lower for unauthenticated clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Bytes of a whole request, lengths and line ends included.
+    /// Maximum size of a request in bytes, including length lines and line endings.
     pub frame_bytes_max: usize,
-    /// Arguments, the command's name included.
+    /// Maximum number of arguments, including the command name.
     pub args_max: usize,
-    /// A request that declares more than `frame_bytes_max`, but no more than this, is passed over and refused, and the
-    /// connection goes on. Nothing is set aside for it.
+    /// A request that declares more than `frame_bytes_max` but at most this size is skipped without buffering and
+    /// rejected. The connection stays open.
     pub skip_bytes_max: usize,
 }
 
-/// How far the request at the front of the buffer has come.
+/// The parse state of the request at the front of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// More bytes are needed: so many in all, counted from the request's first, as far as is known.
+    /// More bytes are needed.
     Incomplete {
-        /// At least this many.
+        /// Lower bound on the total size, counted from the request's first byte.
         bytes_needed: usize,
     },
-    /// It is all there.
+    /// The request is complete.
     Complete {
-        /// Its length.
+        /// The request's size in bytes.
         frame_bytes: usize,
     },
-    /// It is longer than allowed and is being passed over: so many bytes at the front are to be dropped.
+    /// The request is too large and is being skipped. The caller must drop `bytes` from the front of the buffer.
     Skip {
-        /// At least one.
+        /// Number of bytes to drop; at least one.
         bytes: usize,
     },
-    /// It was longer than allowed, and its last bytes stand at the front: to be dropped and taken, and refused.
+    /// The oversized request ends at the front of the buffer. The caller must drop its last bytes, call
+    /// [`Decoder::take`] and reject it.
     Skipped {
-        /// How many they are.
+        /// Number of bytes to drop.
         bytes: usize,
     },
 }
 
-/// Bytes that are no request. Nothing of them was executed; the connection cannot go on.
+/// A protocol error. Nothing in the invalid input was executed, and the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The count after `*` is not a number, or its line does not end.
+    /// The count after `*` is not a number, or its line is not terminated.
     Count,
-    /// More arguments than allowed.
+    /// The request has too many arguments.
     TooManyArgs {
-        /// How many are.
+        /// The allowed maximum.
         args_max: usize,
     },
-    /// Something else stands where an argument's `$` should.
+    /// An argument does not start with `$`.
     NotABulk {
-        /// What.
+        /// The byte found instead.
         found: u8,
     },
-    /// The length after `$` is not a number, or negative, or its line does not end.
+    /// The length after `$` is not a number or is negative, or its line is not terminated.
     Length,
-    /// The request is longer than allowed.
+    /// The request is too large.
     FrameTooLong {
-        /// How long it may be.
+        /// The allowed maximum.
         bytes_max: usize,
     },
     /// An argument is not followed by CR LF.
     BulkEnd,
-    /// An inline command whose quotes do not close, or are followed by something other than a space.
+    /// An inline command has an unclosed quote, or a closing quote that is not followed by a space.
     Quotes,
-    /// The first byte begins neither a request nor text.
+    /// The first byte starts neither a RESP array nor an inline command.
     Binary {
         /// The byte.
         first: u8,
@@ -92,67 +93,68 @@ impl fmt::Display for Malformed {
         match self {
             Self::Count => f.write_str("Protocol error: invalid multibulk length"),
             Self::TooManyArgs { args_max } => {
-                write!(f, "Protocol error: invalid multibulk length, at most {args_max} arguments are taken here")
+                write!(f, "Protocol error: invalid multibulk length, at most {args_max} arguments are allowed")
             }
             Self::NotABulk { found } => write!(f, "Protocol error: expected '$', got '{}'", found.escape_ascii()),
             Self::Length => f.write_str("Protocol error: invalid bulk length"),
             Self::FrameTooLong { bytes_max } => {
-                write!(f, "Protocol error: request too long, at most {bytes_max} bytes are taken here")
+                write!(f, "Protocol error: request too long, at most {bytes_max} bytes are allowed")
             }
             Self::BulkEnd => f.write_str("Protocol error: an argument does not end with CR LF"),
             Self::Quotes => f.write_str("Protocol error: unbalanced quotes in request"),
-            Self::Binary { first } => write!(f, "Protocol error: byte 0x{first:02x} begins no request"),
+            Self::Binary { first } => write!(f, "Protocol error: a request cannot start with byte 0x{first:02x}"),
             Self::Http => f.write_str("this port speaks the Redis protocol, not HTTP; nothing was executed"),
-            Self::Tls => f.write_str("this port speaks plain text, not TLS; nothing was executed"),
+            Self::Tls => f.write_str("this port does not support TLS; nothing was executed"),
         }
     }
 }
 impl std::error::Error for Malformed {}
 
-/// The longest length line, CR LF included: a sign and 19 digits would fit in 24.
+/// Maximum size of a length line, including CR LF. A sign and 19 digits would fit in 24 bytes.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// At a request's first byte.
+    /// At the first byte of a request.
     #[default]
     Start,
-    /// At the length line of one of so many arguments.
+    /// At an argument's length line. `args_left` includes this argument.
     Length { args_left: usize },
-    /// In an argument of so many bytes; so many arguments come after it.
+    /// Inside an argument of `bytes` bytes, which `args_left` more arguments follow.
     Bulk { bytes: usize, args_left: usize },
-    /// In an argument of a request that is passed over.
+    /// Inside an argument of a request that is being skipped.
     Skip { bytes_left: usize, args_left: usize },
-    /// Behind the last byte of such an argument.
+    /// After the last byte of a skipped argument.
     SkipEnd { args_left: usize },
-    /// In an inline command.
+    /// Inside an inline command.
     Inline,
-    /// The request is complete and has not been taken yet.
+    /// The request is complete and has not been consumed yet.
     Complete,
-    /// The request was passed over, and has not been taken yet.
+    /// The request was skipped and has not been consumed yet.
     Skipped,
 }
 
-/// The decoder of one connection.
+/// The request parser of one connection.
 #[derive(Debug, Default)]
 pub struct Decoder {
     stage: Stage,
-    /// The next byte to look at, counted from the request's first, or from the first that was not skipped.
+    /// Offset of the next byte to parse, counted from the request's first byte, or from the first byte that was not
+    /// skipped.
     at: usize,
-    /// Bytes of this request that were dropped.
+    /// Bytes of this request that were skipped.
     skipped: usize,
-    /// Where the arguments lie: in the request's bytes, or in `inline`.
+    /// The range of each argument, within the request's bytes or within `inline`.
     args: Vec<Range<u32>>,
     is_inline: bool,
-    /// The arguments of an inline command, quotes and escapes resolved.
+    /// The arguments of an inline command, with quotes and escapes resolved.
     inline: Vec<u8>,
 }
 
 impl Decoder {
-    /// Looks at what has come since the last call. `input` begins with the request's first byte.
+    /// Parses the bytes that have arrived since the last call. `input` must start at the request's first byte.
     ///
     /// # Errors
-    /// [`Malformed`]: the connection cannot go on.
+    /// Returns [`Malformed`] on a protocol error. The connection must then be closed.
     pub fn step(&mut self, input: &[u8], bounds: Bounds) -> Result<Progress, Malformed> {
         loop {
             match self.stage {
@@ -163,7 +165,7 @@ impl Decoder {
                         let Some((count, next)) = length_line(input, 1).map_err(|()| Malformed::Count)? else {
                             return Ok(Progress::Incomplete { bytes_needed: input.len() + 1 });
                         };
-                        // Redis takes an empty or null array for nothing at all.
+                        // Redis treats an empty or null array as no request.
                         let count = usize::try_from(count).unwrap_or(0);
                         if count > bounds.args_max {
                             return Err(Malformed::TooManyArgs { args_max: bounds.args_max });
@@ -244,24 +246,25 @@ impl Decoder {
         }
     }
 
-    /// Whether a request has begun that is not complete.
+    /// Returns whether a request has started but is not complete.
     pub fn is_within_request(&self) -> bool {
         !matches!(self.stage, Stage::Start | Stage::Complete | Stage::Skipped)
     }
 
-    /// Bytes of the request under way that were passed over.
+    /// Returns how many bytes of the current request were skipped.
     pub fn skipped(&self) -> usize {
         self.skipped
     }
 
-    /// The complete request. `frame` is its bytes, still in the read buffer.
+    /// Returns the complete request. `frame` is its bytes, still in the read buffer.
     pub fn request<'a>(&'a self, frame: &'a [u8]) -> Request<'a> {
         assert!(self.stage == Stage::Complete);
         let bytes = if self.is_inline { &self.inline } else { frame };
         Request { bytes, shared: None, args: &self.args }
     }
 
-    /// The complete request, taken out of a read buffer of `buffer_bytes`, which lives as long as any part of `frame`.
+    /// Returns the complete request, whose `frame` was split off a read buffer of `buffer_bytes`. That buffer stays
+    /// allocated as long as any slice of `frame` does.
     pub fn shared_request<'a>(&'a self, frame: &'a Bytes, buffer_bytes: usize) -> Request<'a> {
         let request = self.request(frame);
         let slice_bytes_min = buffer_bytes.div_ceil(SLICE_SHARE);
@@ -269,7 +272,7 @@ impl Decoder {
         Request { shared, ..request }
     }
 
-    /// Forgets the request that was complete or passed over: the next byte begins another.
+    /// Consumes the complete or skipped request, so that the next byte starts a new one.
     pub fn take(&mut self) {
         assert!(matches!(self.stage, Stage::Complete | Stage::Skipped));
         self.skipped = 0;
@@ -294,7 +297,7 @@ impl Decoder {
         }
     }
 
-    /// Looks for the end of the line and splits it; false when it has not come yet.
+    /// Looks for the end of the line and splits it into arguments. Returns false if the line is still incomplete.
     fn inline_line(&mut self, input: &[u8], bounds: Bounds) -> Result<bool, Malformed> {
         let too_long = Malformed::FrameTooLong { bytes_max: bounds.frame_bytes_max.min(INLINE_BYTES_MAX) };
         let bytes_max = bounds.frame_bytes_max.min(INLINE_BYTES_MAX);
@@ -315,8 +318,8 @@ impl Decoder {
         Ok(true)
     }
 
-    /// Splits a line into words as Redis does: spaces separate, quotes join, `\n \r \t \b \a \xHH` escape within double
-    /// quotes.
+    /// Splits a line into arguments as Redis does: spaces separate, quotes group, and `\n \r \t \b \a \xHH` are escapes
+    /// within double quotes.
     fn split(&mut self, line: &[u8], bounds: Bounds) -> Result<(), Malformed> {
         let mut rest = line.trim_ascii_start();
         while !rest.is_empty() {
@@ -331,17 +334,18 @@ impl Decoder {
     }
 }
 
-/// The longest inline command.
+/// Maximum size of an inline command.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// Whether a line begins an HTTP request, or is a header of one.
+/// Returns whether a line is an HTTP request line or header.
 fn is_http(line: &[u8]) -> bool {
     let starts = |prefix: &[u8]| line.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
     let last = line.rsplit(|&byte| byte == b' ').next().unwrap_or(line);
     starts(b"POST ") || starts(b"Host:") || (last.starts_with(b"HTTP/") && last.len() < line.len())
 }
 
-/// Reads a decimal number and CR LF from `at` on; `None` when the line has not ended yet.
+/// Parses a decimal number followed by CR LF, starting at `at`. Returns the number and the next offset, or `None` if
+/// the line is incomplete.
 fn length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
     let line = &input[at..input.len().min(at + LENGTH_LINE_BYTES_MAX)];
     let (is_negative, digits) = match line.split_first() {
@@ -384,7 +388,7 @@ fn word<'a>(line: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
     Ok(rest)
 }
 
-/// A closing quote ends its word.
+/// Checks that a closing quote is followed by whitespace or the end of the line.
 fn ended(rest: &[u8]) -> Result<&[u8], Malformed> {
     match rest.first() {
         Some(byte) if !byte.is_ascii_whitespace() => Err(Malformed::Quotes),
@@ -438,17 +442,17 @@ fn single_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], 
     }
 }
 
-/// `\xHH` at the front, and what follows it.
+/// Parses a leading `\xHH` escape. Returns its byte and the remaining input.
 fn hex_escape(rest: &[u8]) -> Option<(u8, &[u8])> {
     let [b'\\', b'x', high, low, after @ ..] = rest else { return None };
     let digit = |byte: u8| char::from(byte).to_digit(16);
     Some(((digit(*high)? << 4 | digit(*low)?) as u8, after))
 }
 
-/// One complete request: its arguments, to look at or to keep.
+/// One complete request, whose arguments can be borrowed or taken as owned bytes.
 ///
-/// What is kept is copied out when it is less than a quarter of the read buffer that it would keep alive, and is a slice
-/// of the buffer otherwise.
+/// An owned argument is copied if it is smaller than a quarter of the read buffer that it would keep allocated.
+/// Otherwise it is a slice of that buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     bytes: &'a [u8],
@@ -462,36 +466,36 @@ struct Buffer<'a> {
     slice_bytes_min: usize,
 }
 
-/// One part in so many of a read buffer may keep the whole alive.
+/// A slice may keep a read buffer allocated only if it covers at least 1/`SLICE_SHARE` of it.
 pub(super) const SLICE_SHARE: usize = 4;
 
 impl<'a> Request<'a> {
-    /// How many arguments, the command's name included. None at all for an empty line.
+    /// Returns the number of arguments, including the command name. An empty line has none.
     pub fn len(&self) -> usize {
         self.args.len()
     }
 
-    /// Whether there is nothing to do.
+    /// Returns whether the request has no arguments.
     pub fn is_empty(&self) -> bool {
         self.args.is_empty()
     }
 
-    /// Bytes of the whole request.
+    /// Returns the size of the whole request in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// An argument, to look at.
+    /// Borrows an argument.
     pub fn arg(&self, index: usize) -> &'a [u8] {
         &self.bytes[self.range(index)]
     }
 
-    /// An argument that may be missing.
+    /// Borrows an argument, or returns `None` if there is none at `index`.
     pub fn arg_if(&self, index: usize) -> Option<&'a [u8]> {
         (index < self.len()).then(|| self.arg(index))
     }
 
-    /// An argument, to keep.
+    /// Returns an argument as owned bytes.
     pub fn own(&self, index: usize) -> Bytes {
         let range = self.range(index);
         match self.shared {
@@ -500,13 +504,13 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Two arguments that follow one another, to keep: one piece of memory for both.
+    /// Returns two consecutive arguments as owned bytes, with at most one allocation.
     pub fn own_two(&self, first: usize) -> (Bytes, Bytes) {
         if self.shared.is_some() {
             return (self.own(first), self.own(first + 1));
         }
         let (one, two) = (self.range(first), self.range(first + 1));
-        // The few bytes of framing between them are copied along: cheaper than another allocation.
+        // Copying the few framing bytes between them is cheaper than a second allocation.
         let both = Bytes::copy_from_slice(&self.bytes[one.start..two.end]);
         (both.slice(..one.len()), both.slice(two.start - one.start..))
     }

@@ -1,4 +1,4 @@
-//! What the RESP sessions of one node share: the cluster, the limits of a connection, the password.
+//! State shared by all RESP sessions of one node: the cluster view, the connection limits and the password.
 
 use super::token::Tokens;
 use crate::secret::Secret;
@@ -9,36 +9,36 @@ use quorate_core::types::time::Duration;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// How much one connection may ask of its node. Defaults are those of the threat model.
+/// Resource limits for one connection. The defaults follow the threat model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Longest request, in bytes: a value of 1 MiB with its command.
+    /// Maximum request size in bytes: enough for a 1 MiB value and its command.
     pub frame_bytes_max: usize,
-    /// Most arguments of one request.
+    /// Maximum number of arguments per request.
     pub args_max: usize,
-    /// Most keys of one command.
+    /// Maximum number of keys per command.
     pub batch_max: usize,
-    /// Requests at the node at once; above it input waits.
+    /// Maximum number of in-flight requests. Above it, the session stops reading.
     pub in_flight_max: usize,
-    /// Bytes of requests at the node, and of answers expected, at once; above it input waits.
+    /// Maximum bytes of in-flight requests and their expected replies. Above it, the session stops reading.
     pub in_flight_bytes_max: usize,
-    /// Answers waiting to be written; above it the connection is closed.
+    /// Maximum bytes of unwritten replies. Above it, the connection is closed.
     pub output_bytes_max: usize,
-    /// The same of all connections together, with the requests that are at the node. Above it a connection that has not taken its
-    /// answers gets no further ones.
+    /// Maximum bytes of unwritten replies and in-flight requests across all connections. Above it, a connection that
+    /// has not read its replies gets no further ones.
     pub all_bytes_max: usize,
-    /// How long a client may take to authenticate, or to finish a small request it has begun.
+    /// Timeout for a client to authenticate, or to finish a small request that it has started.
     pub patience: Duration,
-    /// How long a connection may be silent; zero means for ever.
+    /// Idle timeout of a connection. Zero means no limit.
     pub idle: Duration,
 }
 
 impl SessionLimits {
-    /// Longest request of a client that has not authenticated yet.
+    /// Maximum request size for an unauthenticated client.
     pub const FRAME_BYTES_MAX_STRANGER: usize = 16 << 10;
-    /// A request that declares no more than this is passed over when it is too long; beyond it the connection ends.
+    /// An oversized request that declares at most this size is skipped. A larger one closes the connection.
     pub const SKIP_BYTES_MAX: usize = 64 << 20;
-    /// Most arguments of a client that has not authenticated yet.
+    /// Maximum number of arguments for an unauthenticated client.
     pub const ARGS_MAX_STRANGER: usize = 8;
 }
 
@@ -58,37 +58,39 @@ impl Default for SessionLimits {
     }
 }
 
-/// See the module's page.
+/// The state shared by all RESP sessions of one node.
 #[derive(Debug)]
 pub struct Endpoint {
-    /// The cluster as clients see it.
+    /// The clients' view of the cluster.
     pub cluster: Rc<Cluster>,
-    /// Limits of each session; may change while it lasts.
+    /// The limits of each session. They can change while a session is open.
     pub limits: Cell<SessionLimits>,
-    /// Bytes that all connections occupy: requests at the node, and answers that were not taken.
+    /// Bytes used by all connections for in-flight requests and unread replies.
     pub occupied: Cell<usize>,
-    /// `GET` of a key with several values is an error, and does not return the newest (`redis.siblings`).
+    /// Whether `GET` of a key with siblings returns an error instead of the newest value (`redis.siblings = "error"`).
     pub refuses_siblings: bool,
-    /// Who has read the newest of several values counts as having read all of them (`redis.siblings`).
+    /// Whether reading the newest sibling counts as reading all of them, so that the next write replaces them all
+    /// (`redis.siblings = "lww"`).
     pub buries_siblings: bool,
-    /// How many more requests the node has room for. Without any, each connection may ask for one thing at a time.
+    /// How many more requests the node can accept. At zero, each connection is limited to one request at a time.
     pub room: Cell<usize>,
-    /// Somebody wants this node's copies compared with those of others now; whoever tells the node so takes it back.
+    /// Set when a client requests an immediate anti-entropy round. The driver clears it when it passes the request to
+    /// the node.
     pub wants_comparison: Cell<bool>,
-    /// Somebody wants the cluster to decide this; whoever tells the node so takes it back.
+    /// A configuration change proposed by a client. The driver takes it and passes it to the node.
     pub proposes: RefCell<Option<Change>>,
-    /// The last name that was given to a client; absent while this node has none itself.
+    /// The last id assigned to a client. `None` while this node has no identity.
     pub last_client: Cell<Option<ClientId>>,
-    /// What clients must know before they may ask anything; `None` lets everybody in.
+    /// The password that clients must present before any other command. `None` disables authentication.
     pub password: Option<Secret>,
-    /// Makes and reads what clients pass back as `CTX`.
+    /// Encodes and verifies the `CTX` tokens that clients pass back.
     pub tokens: Tokens,
-    /// Whether cluster-aware clients are told of the other members (`redis.announce`).
+    /// Whether the other members are advertised to cluster-aware clients (`redis.announce`).
     pub announce_cluster: bool,
 }
 
 impl Endpoint {
-    /// `cluster` or `standalone`, as announced.
+    /// Returns the advertised mode: `cluster` or `standalone`.
     pub(super) fn mode(&self) -> &'static str {
         if self.announce_cluster { "cluster" } else { "standalone" }
     }

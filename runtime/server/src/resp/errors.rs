@@ -1,8 +1,8 @@
-//! What clients are told when it did not go as they asked.
+//! Error replies for failed requests.
 //!
-//! The first word is a prefix that libraries act on: `TRYAGAIN`, `LOADING` and `CLUSTERDOWN` make them try again,
-//! `QUORUM` and `LEVEL` are ours. "indeterminate" stands in every answer to a request that may have happened, and in
-//! no other.
+//! The first word is a prefix that client libraries act on: `TRYAGAIN`, `LOADING` and `CLUSTERDOWN` make them retry,
+//! while `QUORUM` and `LEVEL` are specific to Quorate. A reply contains the word "indeterminate" if and only if the
+//! request may have taken effect.
 
 use crate::observe::health::Health;
 use crate::observe::metrics::{Level, RequestResult};
@@ -11,40 +11,40 @@ use bytes::Bytes;
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
-/// What a reply says about how a request was counted.
+/// The consistency level and keyspace of a request, as needed for its reply and its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Asked {
-    /// The level that was asked for.
+    /// The requested consistency level.
     pub(super) consistency: Consistency,
-    /// The number of the key's keyspace; `None` when no keyspace takes the key, or there are several keys.
+    /// Index of the key's keyspace. `None` if no keyspace matches, or for a multi-key request.
     pub(super) keyspace: Option<usize>,
     /// The mode of that keyspace.
     pub(super) mode: Option<Mode>,
-    /// Whose answers that means; `None` when it cannot be done.
+    /// The quorum that the level requires in that keyspace. `None` if the level is invalid there.
     pub(super) need: Option<Need>,
-    /// A read, not a write.
+    /// Whether the request is a read.
     pub(super) is_read: bool,
 }
 
 impl Asked {
-    /// What a level means in a keyspace.
+    /// Resolves a consistency level in a keyspace.
     pub(super) fn new(keyspace: Option<(usize, &Keyspace)>, consistency: Consistency, is_read: bool) -> Self {
         let need = keyspace.and_then(|(_, keyspace)| keyspace.need(consistency, is_read).ok());
         let (number, mode) = keyspace.map(|(number, keyspace)| (number, keyspace.mode)).unzip();
         Self { consistency, keyspace: number, mode, need, is_read }
     }
 
-    /// Whether the key may have several values.
+    /// Returns whether the key can have siblings.
     pub(super) fn has_siblings(&self) -> bool {
         self.mode.is_some_and(|mode| mode.rules().versions == Versions::Home)
     }
 
-    /// Whether its versions tell when something was written, and not just after what.
+    /// Returns whether the key's versions are timestamps, rather than only an order.
     pub(super) fn is_dated(&self) -> bool {
         self.mode.is_some_and(|mode| mode.rules().versions != Versions::Head)
     }
 
-    /// The level's word in a `META` reply.
+    /// Returns the level as shown in a `META` reply.
     pub(super) fn level_text(&self) -> String {
         let counted = || match self.need {
             Some(Need::Regional(level)) => level.name().to_owned(),
@@ -62,7 +62,7 @@ impl Asked {
         }
     }
 
-    /// The level's label in a metric.
+    /// Returns the level's metric label.
     pub(super) fn level(&self) -> Level {
         match self.consistency {
             Consistency::Keyspace => Level::Keyspace,
@@ -79,7 +79,7 @@ impl Asked {
     }
 }
 
-/// How a request ended, for the metrics.
+/// Maps an outcome to its metric label.
 pub(super) fn result(outcome: &Outcome) -> RequestResult {
     match outcome {
         Outcome::Values(_) | Outcome::Stored | Outcome::Changed { .. } => RequestResult::Ok,
@@ -91,7 +91,7 @@ pub(super) fn result(outcome: &Outcome) -> RequestResult {
     }
 }
 
-/// Bytes of the values in an outcome.
+/// Returns the total size of the values in an outcome.
 pub(super) fn value_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Values(values) => values.iter().map(Bytes::len).sum(),
@@ -101,13 +101,13 @@ pub(super) fn value_bytes(outcome: &Outcome) -> usize {
     }
 }
 
-/// Whether an outcome is answered with an error.
+/// Returns whether an outcome produces an error reply.
 pub(super) fn is_failure(outcome: &Outcome) -> bool {
     let is_attempt = matches!(outcome, Outcome::Changed { .. } | Outcome::Unmet { .. });
     !is_attempt && !matches!(outcome, Outcome::Values(_) | Outcome::Missing | Outcome::Stored)
 }
 
-/// Whether too few homes answered.
+/// Returns whether the request failed to reach a quorum.
 pub(super) fn is_shortfall(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Unavailable(Unavailable::TimedOut { .. } | Unavailable::Behind) => true,
@@ -120,7 +120,8 @@ pub(super) fn is_shortfall(outcome: &Outcome) -> bool {
     }
 }
 
-/// The error line of an answer, or `None` when it went well. `health` is asked for where whom to wait for is a part of it.
+/// Returns the error line for a response, or `None` if the request succeeded. `health` is called only if the message
+/// depends on the state of the cluster.
 pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnce() -> Health) -> Option<String> {
     let nothing = if asked.is_read { "" } else { "; nothing was written" };
     let text = match &response.outcome {
@@ -132,22 +133,26 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
                 (_, Some(trouble)) => format!("this node cannot start: {trouble}"),
                 ([], None) => "this node has just started".to_owned(),
                 (awaited, None) => {
-                    format!("the first start of a cluster needs every member once, waiting for {}", awaited.join(", "))
+                    format!(
+                        "bootstrapping the cluster requires every member to connect once, waiting for {}",
+                        awaited.join(", ")
+                    )
                 }
             };
             format!("LOADING {why}; nothing was done, try again")
         }
         Outcome::Unavailable(Unavailable::Blank) => {
-            "CLUSTERDOWN this node has lost its place in the cluster and stays out; ask another node".to_owned()
+            "CLUSTERDOWN this node is not an active cluster member; use another node (see quorate cluster status)"
+                .to_owned()
         }
         Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros }) => {
-            format!("TRYAGAIN {}; nothing was written, ask another node", clock_doubt(*ahead_micros))
+            format!("TRYAGAIN {}; nothing was written, use another node", clock_doubt(*ahead_micros))
         }
         Outcome::Unavailable(Unavailable::TimedOut { have, need }) => {
             format!("QUORUM have {have} need {need} (timed out{nothing})")
         }
         Outcome::Unavailable(Unavailable::Behind) => {
-            "TRYAGAIN behind: no copy that could be reached has what this client has seen".to_owned()
+            "TRYAGAIN behind: no reachable replica has the version that this client has already seen".to_owned()
         }
         Outcome::Unavailable(Unavailable::TooManyRefusals { have, need }) => {
             format!("QUORUM have {have} need {need} (the others refused{nothing})")
@@ -160,7 +165,8 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
             format!("TRYAGAIN overloaded, nothing was done; retry after {millis} ms")
         }
         Outcome::Refused(RequestRefusal::TooManySiblings { values }) => format!(
-            "ERR the key has {values} values that nobody has merged{nothing}: read them with Q.GET META and write one with its CTX"
+            "ERR the key has {values} unmerged siblings{nothing}: read them with Q.GET META and write the merged \
+             value with its CTX"
         ),
         Outcome::Refused(refused) => refusal(refused),
         Outcome::Unknown => {
@@ -172,7 +178,8 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
             let clock = response.superseded.map_or(String::new(), |ahead| {
                 let seconds = ahead.by_micros as f64 / 1e6;
                 format!(
-                    "; a value from {seconds:.3} s ahead of this node's clock may hide it: write again to replace both"
+                    "; a value with a timestamp {seconds:.3} s ahead of this node's clock may supersede it: write \
+                     again to replace both"
                 )
             });
             format!("QUORUM have {have} need {need} (indeterminate){clock}")
@@ -184,45 +191,57 @@ pub(super) fn error(response: &ClientResponse, asked: &Asked, health: impl FnOnc
 fn refusal(refused: &RequestRefusal) -> String {
     match refused {
         RequestRefusal::NoKeyspace => {
-            "ERR no keyspace takes this key; one with prefix \"\" in the configuration would take all".to_owned()
+            "ERR no keyspace matches this key; a keyspace with prefix \"\" in the configuration would match all keys"
+                .to_owned()
         }
         RequestRefusal::ValueTooLarge { bytes, bytes_max } => {
-            format!("ERR the value has {bytes} bytes, at most {bytes_max} are taken (storage.max_value)")
+            format!("ERR the value has {bytes} bytes, but the limit is {bytes_max} (storage.max_value)")
         }
         RequestRefusal::HomesOutOfRange { asked, n } => {
-            format!("LEVEL {asked} copies were asked for, this key's keyspace keeps {n}")
+            format!("LEVEL {asked} replicas were requested, but this key's keyspace has only {n}")
         }
         RequestRefusal::NotLinearizable => {
-            "LEVEL this key's keyspace is not linearizable; use one whose mode is register or chain, or another LEVEL".to_owned()
+            "LEVEL this key's keyspace is not linearizable; use a keyspace with mode register or chain, or another \
+             LEVEL"
+                .to_owned()
         }
         RequestRefusal::LevelFixed => {
-            "LEVEL a linearizable keyspace has one level; leave LEVEL, R and W out, or say LEVEL linearizable".to_owned()
+            "LEVEL a linearizable keyspace has a fixed level; omit LEVEL, R and W, or use LEVEL linearizable".to_owned()
         }
         RequestRefusal::VersionAhead { by_micros } => {
             let millis = by_micros.div_ceil(1_000);
-            format!("ERR CTX or VERSION lies {millis} ms ahead of this node's clock; nothing was done")
+            format!("ERR CTX or VERSION is {millis} ms ahead of this node's clock; nothing was done")
         }
-        RequestRefusal::TooManySiblings { .. } => unreachable!("its words say whether something was to be written"),
+        RequestRefusal::TooManySiblings { .. } => {
+            unreachable!("the caller handles this refusal, whose message differs for reads and writes")
+        }
         RequestRefusal::NoExpiry => {
-            "ERR values of a linearizable keyspace do not end by themselves; nothing was written: use another keyspace, or DEL"
+            "ERR linearizable keyspaces do not support a TTL; nothing was written: use another keyspace, or DEL"
                 .to_owned()
         }
         RequestRefusal::NoLocalCopies => {
-            "LEVEL this key has no copies in the region of this node; use each_quorum, a number of homes, or another node"
+            "LEVEL this key has no replicas in this node's region; use each_quorum, a number of replicas, or \
+             another node"
                 .to_owned()
         }
         RequestRefusal::NotAChain => {
-            "ERR only keys of chains can be looked at and written in one step; nothing was written: use one that a keyspace with \
-             mode \"chain\" takes, by default those that begin with cas:"
+            "ERR atomic read-modify-write commands work only in chain keyspaces; nothing was written: use a key in \
+             a keyspace with mode \"chain\" (by default, keys that start with cas:)"
                 .to_owned()
         }
         RequestRefusal::NotRegistered => {
-            "ERR a chain knows a write again by ID and the name that Q.REGISTER returned, not by VERSION; nothing was done"
+            "ERR chain keyspaces deduplicate writes by ID with a client id from Q.REGISTER, not by VERSION; nothing \
+             was done"
                 .to_owned()
         }
-        RequestRefusal::IdReused => "ERR this ID named another operation before; nothing was done, count on".to_owned(),
+        RequestRefusal::IdReused => {
+            "ERR request ID was already used for a different operation; nothing was written; use the next sequence \
+             number"
+                .to_owned()
+        }
         RequestRefusal::IdTooOld => {
-            "ERR this ID is older than what this node remembers: it may have been done (indeterminate); read first"
+            "ERR request ID is older than this node's deduplication history, so it may have been applied \
+             (indeterminate); read the key before retrying"
                 .to_owned()
         }
     }
@@ -264,7 +283,7 @@ mod tests {
             ),
             (
                 Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros: Some(-3_600_000_000) }),
-                "TRYAGAIN this node's clock is 3600.000 s behind most others; nothing was written, ask another node",
+                "TRYAGAIN this node's clock is 3600.000 s behind most others; nothing was written, use another node",
             ),
             (
                 Outcome::Overloaded { retry_after: Duration::from_millis(50) },
@@ -272,7 +291,7 @@ mod tests {
             ),
             (
                 Outcome::Refused(RequestRefusal::HomesOutOfRange { asked: 4, n: 3 }),
-                "LEVEL 4 copies were asked for, this key's keyspace keeps 3",
+                "LEVEL 4 replicas were requested, but this key's keyspace has only 3",
             ),
         ] {
             assert_eq!(line(outcome, NONE, false), expected);

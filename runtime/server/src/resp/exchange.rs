@@ -1,12 +1,11 @@
-//! One connection's side towards the node: the requests under way, and the replies in the order of the requests.
+//! The request pipeline of one connection: tracks in-flight requests and writes their replies in request order.
 //!
-//! A counter clerk who takes slips as they are pushed over, sends each to the back room at once, and hands the parcels
-//! out in the order of the slips. What reads slips off the line is the session; what knows a single command is its
-//! handler. Both act through this.
+//! Requests go to the node as soon as they are accepted and may complete in any order. The session parses requests and
+//! the handlers implement individual commands; both work through this type.
 //!
-//! State: one slot per request that has no reply yet, which keys they read and write, the replies not yet written, and
-//! who the client said it is. How long an answer will be is not known when a read is sent off: a new connection is taken
-//! to read large values, so that only a few reads leave at once; each answer corrects that guess.
+//! State: one slot per unanswered request, the keys that those requests read and write, the unwritten replies, and the
+//! client's identity. The size of a read's reply is unknown when the read is sent. A new connection is therefore
+//! assumed to read large values, which allows only a few concurrent reads, and each reply corrects the estimate.
 
 use super::client::{Client, ConnectionLevels};
 use super::contexts::Contexts;
@@ -31,55 +30,56 @@ use std::collections::VecDeque;
 use std::mem;
 use std::rc::Rc;
 
-/// Beside a value, a reply has a header and ends.
+/// Allowance for the header and line endings of a reply, in addition to its value.
 const REPLY_OVERHEAD: usize = 64;
 
-/// One request of a session.
+/// One call from a session to the node or the host.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SessionCall {
-    /// Unique on its connection, never reused: the second half of the core's `CallId`.
+    /// Unique within its connection and never reused; the second half of the core's `CallId`.
     pub sequence: u64,
-    /// What the client asks.
+    /// The request.
     pub request: CallRequest,
 }
 
-/// Whom a session asks, and for what.
+/// The target and content of a session's call.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CallRequest {
-    /// The node. Its answer must come back through `Session::complete`.
+    /// A request to the node. Its response must be returned through `Session::complete`.
     Node(ClientRequest),
-    /// The host, which keys are here; the answer comes back through `Session::listed`.
+    /// A request to the host for a page of local keys. The result is returned through `Session::listed`.
     Keys(Wanted),
-    /// The host, which homes have missed something of a key; the answer comes back the same way.
+    /// A request to the host for the replicas that missed a write of this key. The result is returned the same way.
     Missed(Key),
 }
 
-/// Which keys somebody wants to be told.
+/// The parameters of a `SCAN`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// 0 to begin, and then what the last answer said.
+    /// 0 to start, then the cursor from the previous reply.
     pub cursor: u64,
-    /// About so many at a time.
+    /// Approximate number of keys per page.
     pub count: usize,
-    /// Only names that fit.
+    /// The glob pattern that keys must match.
     pub pattern: Bytes,
-    /// Only keys of which this node is the first home that can be reached: then all nodes together tell each key once.
+    /// Whether to list only the keys for which this node is the first reachable replica, so that each key is listed by
+    /// exactly one node.
     pub own: bool,
 }
 
-/// An answer of the host.
+/// The result of a call to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listed {
-    /// Some of them.
+    /// A page of keys.
     Keys {
-        /// Where to go on; 0 at the end.
+        /// The cursor for the next page; 0 at the end.
         cursor: u64,
-        /// Their names.
+        /// The keys.
         keys: Vec<Bytes>,
     },
-    /// The homes of which this node has noted that they have missed something of the key.
+    /// The replicas for which this node holds a hint for the key.
     Missed(Vec<NodeId>),
-    /// Something that this node keeps cannot be read.
+    /// Some of this node's data could not be read.
     Unreadable,
 }
 
@@ -88,33 +88,33 @@ pub enum Listed {
 pub enum Close {
     /// Keep it open.
     No,
-    /// Answer what was taken, write all of it, then close. No further input is taken.
+    /// Answer the accepted requests, write all output, then close. No further input is read.
     AfterOutput,
-    /// Close without writing: the client does not take its answers, or did not finish what it began in time.
+    /// Close without writing: the client is not reading its replies, or has timed out.
     Now(CloseReason),
 }
 
-/// Why a connection is cut.
+/// The reason why a connection is closed immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// More answers waited than [`SessionLimits::output_bytes_max`], or many for too long.
+    /// The unread replies exceeded [`SessionLimits::output_bytes_max`], or a large backlog lasted too long.
     OutputFull,
-    /// It did not authenticate in time.
+    /// The client did not authenticate in time.
     AuthenticationTimeout,
-    /// A request that had begun did not end in time.
+    /// The client did not finish a request in time.
     RequestTimeout,
-    /// Nothing came for longer than the configured idle time.
+    /// The client sent nothing for longer than the idle timeout.
     Idle,
 }
 
-/// The moment in which a request is taken, and where its calls go.
+/// The context in which a request is handled: the current time, and the list that collects its calls.
 #[derive(Debug)]
 pub(super) struct Turn<'a> {
     pub(super) now: Now,
     pub(super) calls: &'a mut Vec<SessionCall>,
 }
 
-/// What a command does with its keys.
+/// How a command accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
@@ -122,20 +122,20 @@ pub(super) enum Access {
     ReadThenWrite,
 }
 
-/// What the reply of a request will need.
+/// The information needed later to build a request's reply.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     op: Op,
     shape: Shape,
     asked: Asked,
-    /// Of a single call whose context is told or remembered, or which writes.
+    /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
-    /// What that writes, unless it deletes.
+    /// The value that such a call writes; `None` for a delete.
     pub(super) value: Option<Bytes>,
     charge: usize,
 }
 
-/// See the module's page.
+/// The request pipeline of one connection. See the module documentation.
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) endpoint: Rc<Endpoint>,
@@ -144,24 +144,24 @@ pub(super) struct Exchange {
     pub(super) close: Close,
     pub(super) contexts: Contexts,
     slots: VecDeque<Slot>,
-    /// The number of the first slot.
+    /// Sequence number of the first slot.
     first_slot: u64,
     pub(super) marks: KeyMarks,
-    /// The marks of the request being taken.
+    /// The key marks of the request being accepted.
     new_marks: Vec<u32>,
-    /// How many keys it names.
+    /// Number of keys in the request being accepted.
     new_keys: usize,
     calls_open: usize,
     pub(super) in_flight_bytes: usize,
-    /// Bytes of values that are answered and wait for those before them.
+    /// Bytes of finished replies that wait for earlier requests.
     pub(super) held_bytes: usize,
-    /// How many bytes the next read's answer is taken to have.
+    /// Estimated size of the next read's reply.
     pub(super) read_charge: usize,
-    /// What of [`Endpoint::occupied`] is this connection's.
+    /// This connection's contribution to [`Endpoint::occupied`].
     occupied: usize,
 }
 
-/// A connection that has not taken so much of its answers yet has a reader all the same.
+/// A connection with no more unread output than this is considered to be keeping up.
 const UNREAD_BYTES: usize = 64 << 10;
 
 impl Drop for Exchange {
@@ -193,12 +193,12 @@ impl Exchange {
         }
     }
 
-    /// Whether every request that was taken has its reply.
+    /// Returns whether every accepted request has been answered.
     pub(super) fn is_idle(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// The calls that are at the node.
+    /// Returns the sequence numbers of the in-flight calls.
     pub(super) fn waiting_calls(&self) -> Vec<u64> {
         let mut calls = Vec::new();
         for (slot, number) in self.slots.iter().zip(self.first_slot..) {
@@ -219,7 +219,8 @@ impl Exchange {
         calls
     }
 
-    /// Whether a request without keys may be taken now: `after_all` when it must come after all that came before.
+    /// Returns whether a request without keys can be accepted now. `after_all` means that it must wait for all earlier
+    /// requests.
     pub(super) fn has_room(&mut self, after_all: bool) -> bool {
         self.begin();
         if self.is_output_full() {
@@ -228,8 +229,8 @@ impl Exchange {
         if after_all { self.slots.is_empty() } else { self.slots.len() < self.limits().in_flight_max }
     }
 
-    /// Whether a request over these keys may be taken now. Leaves their marks for [`Self::send`]; what both reads and
-    /// writes a key marks it twice.
+    /// Returns whether a request on `keys` can be accepted now, and prepares their marks for [`Self::send`]. A command
+    /// that both reads and writes a key marks it twice.
     pub(super) fn has_room_for<'a>(
         &mut self,
         access: Access,
@@ -240,7 +241,7 @@ impl Exchange {
         if self.is_output_full() {
             return false;
         }
-        // One at a time is always taken: nobody starves, and the answer to it is what brings the next.
+        // One request at a time is always accepted, so that no connection starves. Its reply triggers the next one.
         if self.endpoint.room.get() == 0 && !self.slots.is_empty() {
             return false;
         }
@@ -252,8 +253,8 @@ impl Exchange {
                 self.new_marks.push(KeyMarks::mark(key, false));
             }
             if is_write && !self.marks.is_empty() && self.marks.has_write(KeyMarks::mark(key, true)) {
-                // Writes of one key by one coordinator are ordered by their stamps, except where these are chosen
-                // after a query, or where the second has to know what became of the first.
+                // One coordinator's writes to a key are ordered by their timestamps. They must be serialized here if
+                // the timestamp is chosen after a query, or if the second write depends on the outcome of the first.
                 let view = self.endpoint.cluster.view();
                 if view.founding().keyspace(key).is_some_and(|keyspace| keyspace.rules().versions != Versions::Clock) {
                     return false;
@@ -266,7 +267,7 @@ impl Exchange {
         let answers = if access == Access::Write { 0 } else { self.new_keys };
         let limits = self.limits();
         let bytes = self.in_flight_bytes + self.held_bytes + self.output.len();
-        // A request that is more than all room there is goes alone.
+        // A request that exceeds the limits by itself runs alone.
         self.slots.is_empty()
             || (self.calls_open.max(self.slots.len()) + self.new_keys <= limits.in_flight_max
                 && bytes.saturating_add(self.charge(answers, request)) <= limits.in_flight_bytes_max)
@@ -277,7 +278,8 @@ impl Exchange {
         self.new_keys = 0;
     }
 
-    /// Half, so that no single reply can reach the limit at which a connection is cut off.
+    /// Returns whether too much output is unread. The threshold is half the limit, so that one more reply cannot get
+    /// the connection closed.
     fn is_output_full(&mut self) -> bool {
         self.account();
         let (limits, unread) = (self.limits(), self.output.len() + self.held_bytes);
@@ -285,19 +287,19 @@ impl Exchange {
             || unread > UNREAD_BYTES && self.endpoint.occupied.get() > limits.all_bytes_max
     }
 
-    /// Notes how much this connection occupies now.
+    /// Updates this connection's contribution to the node-wide buffer usage.
     pub(super) fn account(&mut self) {
         let (now, all) = (self.in_flight_bytes + self.held_bytes + self.output.len(), &self.endpoint.occupied);
         all.set(all.get() - self.occupied + now);
         self.occupied = now;
     }
 
-    /// How many bytes a request and so many answers with values are taken to need.
+    /// Estimates the bytes needed for a request and `answers` replies with values.
     fn charge(&self, answers: usize, request: &Request<'_>) -> usize {
         self.read_charge.saturating_mul(answers).saturating_add(REPLY_OVERHEAD + request.bytes())
     }
 
-    /// What the reply of the request being taken will need.
+    /// Returns the reply information for the request being accepted.
     pub(super) fn pending(&self, op: Op, shape: Shape, asked: Asked, request: &Request<'_>) -> Pending {
         let answers = if asked.is_read { self.new_keys } else { 0 };
         let charge = self.charge(answers, request);
@@ -310,7 +312,7 @@ impl Exchange {
         self.call(number, 0, request, turn.calls);
     }
 
-    /// Sends the requests of several keys and opens one slot for all.
+    /// Sends one request per key and opens a single slot for all of them.
     pub(super) fn send_joined(
         &mut self,
         turn: &mut Turn<'_>,
@@ -339,7 +341,8 @@ impl Exchange {
         number
     }
 
-    /// The level of a request: what it says, or what the connection says, where the keyspace has levels.
+    /// Returns the consistency level of a request: its own if it specifies one, otherwise the connection's default if
+    /// the keyspace supports levels.
     pub(super) fn level(&self, key: &Key, said: Consistency, is_read: bool) -> Consistency {
         let ConnectionLevels { read, write } = self.client.levels;
         let level = if is_read { read } else { write };
@@ -351,7 +354,8 @@ impl Exchange {
         if view.keyspace(key.bytes()).is_some_and(has_levels) { level } else { said }
     }
 
-    /// In a session no read shows less than what was seen, and a write is above it.
+    /// Attaches the session's context, so that a read returns nothing older than what the session has seen and a write
+    /// supersedes it.
     fn say_what_was_seen(&self, request: &mut ClientRequest) {
         let has_siblings = self.endpoint.cluster.has_siblings(&request.key);
         match &mut request.command {
@@ -378,7 +382,7 @@ impl Exchange {
         calls.push(SessionCall { sequence: pipeline::sequence(slot, part), request: CallRequest::Node(request) });
     }
 
-    /// Asks the host what only its storage knows.
+    /// Sends the host a request that it answers from its local storage.
     pub(super) fn ask_host(&mut self, turn: &mut Turn<'_>, request: &Request<'_>, asked: CallRequest) {
         let reply = self.pending(Op::Get, Shape::Joined, Asked::new(None, Consistency::Keyspace, true), request);
         let number = self.open(turn.now, State::Waiting, reply);
@@ -386,10 +390,10 @@ impl Exchange {
         turn.calls.push(SessionCall { sequence: pipeline::sequence(number, 0), request: asked });
     }
 
-    /// Brings the answer.
+    /// Completes a call to the host with its result.
     pub(super) fn listed(&mut self, sequence: u64, listed: Result<Listed, String>) {
         let (number, _) = pipeline::slot_and_part(sequence);
-        let index = usize::try_from(number - self.first_slot).expect("fewer slots than bytes of memory");
+        let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
@@ -405,25 +409,24 @@ impl Exchange {
                 homes.iter().for_each(|home| writer.bulk(view.name_of(*home).as_bytes()));
             }
             Err(error) => writer.error(&error),
-            Ok(Listed::Unreadable) => {
-                writer.error("ERR some keys of this node cannot be read; ask another, and see quorate cluster status")
-            }
+            Ok(Listed::Unreadable) => writer
+                .error("ERR some keys on this node cannot be read; use another node, and see quorate cluster status"),
         }
         self.calls_open -= 1;
         self.held_bytes += written.len();
-        let slot = self.slots.get_mut(index).expect("a call is answered while its request waits");
+        let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
         slot.state = State::Written(written.freeze());
         self.in_flight_bytes -= mem::take(&mut slot.charge);
         self.write_finished();
         self.account();
     }
 
-    /// Brings the answer of a call; may append further calls.
+    /// Completes a call with the node's response. May append follow-up calls.
     pub(super) fn complete(&mut self, turn: &mut Turn<'_>, sequence: u64, mut response: ClientResponse) {
         let (number, part) = pipeline::slot_and_part(sequence);
-        let index = usize::try_from(number - self.first_slot).expect("fewer slots than bytes of memory");
+        let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
         self.calls_open -= 1;
-        let slot = self.slots.get_mut(index).expect("a call is answered while its request waits");
+        let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
             self.read_charge = (errors::value_bytes(&response.outcome) + REPLY_OVERHEAD).max(self.read_charge / 2);
         }
@@ -448,7 +451,7 @@ impl Exchange {
             self.in_flight_bytes -= mem::take(&mut slot.charge);
         }
         if let Some(key) = next {
-            // What the read found is what there is to delete.
+            // Delete exactly the versions that the read found.
             let context = seen.as_ref().map(|(_, context)| context.clone());
             let command = Command::Delete { context, presented: None };
             let consistency = slot.asked.consistency;
@@ -462,10 +465,10 @@ impl Exchange {
         self.account();
     }
 
-    /// Writes every reply whose turn it is.
+    /// Writes the finished replies at the front of the pipeline.
     fn write_finished(&mut self) {
         while self.slots.front().is_some_and(Slot::is_finished) {
-            let slot = self.slots.pop_front().expect("it was just seen");
+            let slot = self.slots.pop_front().expect("the front slot was just checked");
             self.first_slot += 1;
             self.marks.remove_oldest(slot.marks);
             self.held_bytes -= slot.held_bytes();
@@ -478,7 +481,7 @@ impl Exchange {
         }
     }
 
-    /// Writes a reply that needs nothing of the node, after those that came before it.
+    /// Writes a reply that needs no call to the node, after the replies to all earlier requests.
     pub(super) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         if self.client.is_silent() {
             return;
@@ -493,12 +496,12 @@ impl Exchange {
         self.slots.push_back(Slot::written(written.freeze()));
     }
 
-    /// Writes an error.
+    /// Writes an error reply.
     pub(super) fn error(&mut self, text: impl std::fmt::Display) {
         self.reply(|writer| writer.error(text));
     }
 
-    /// The limits of this connection.
+    /// Returns the limits of this connection.
     pub(super) fn limits(&self) -> SessionLimits {
         self.endpoint.limits.get()
     }

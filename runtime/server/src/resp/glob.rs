@@ -1,9 +1,9 @@
-//! Patterns of names as Redis has them: `*`, `?`, `[abc]`, `[^a-z]`, and `\` before a letter that means itself.
+//! Redis-style glob patterns: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape the next character.
 
-/// Whether a name fits a pattern.
+/// Returns whether `name` matches `pattern`.
 pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let (mut at, mut place) = (0, 0);
-    // Where to go on if what follows the last star does not fit: one letter later.
+    // Backtracking point: if the pattern after the last `*` does not match, retry it one byte further into the name.
     let mut star: Option<(usize, usize)> = None;
     while place < name.len() {
         match one(&pattern[at..], name[place]) {
@@ -22,7 +22,8 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     pattern[at..].iter().all(|&letter| letter == b'*')
 }
 
-/// How much of a pattern stands for this letter; nothing where it does not fit.
+/// Matches one byte against the start of `pattern`. Returns the number of pattern bytes consumed, or `None` on a
+/// mismatch.
 fn one(pattern: &[u8], letter: u8) -> Option<usize> {
     match pattern {
         [] => None,
@@ -30,7 +31,7 @@ fn one(pattern: &[u8], letter: u8) -> Option<usize> {
         [b'\\', escaped, ..] => (*escaped == letter).then_some(2),
         [b'[', set @ ..] => {
             let (is_not, set) = set.strip_prefix(b"^").map_or((false, set), |set| (true, set));
-            // A set without an end goes on to the end of the pattern.
+            // An unterminated set extends to the end of the pattern.
             let end = set.iter().position(|&letter| letter == b']').unwrap_or(set.len());
             let taken = (1 + usize::from(is_not) + end + 1).min(pattern.len());
             (is_in(&set[..end], letter) != is_not).then_some(taken)

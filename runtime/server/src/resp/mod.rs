@@ -1,38 +1,38 @@
-//! RESP2 and RESP3, as any Redis client speaks them, without a socket in sight.
+//! The Redis protocol (RESP2 and RESP3), implemented without I/O.
 //!
-//! A [`Session`] is one connection as a value. The host reads bytes into [`Session::read_buffer`], calls
-//! [`Session::advance`], carries the [`SessionCall`]s that come out to the node, brings every answer back with
-//! [`Session::complete`], and writes what stands in [`Session::output`]. Replies leave in the order of their requests,
-//! whatever order the answers come in. Nothing here reads a clock, opens a socket or waits.
+//! A [`Session`] is the state of one connection. The host reads bytes into [`Session::read_buffer`], calls
+//! [`Session::advance`], passes the resulting [`SessionCall`]s to the node, returns each response with
+//! [`Session::complete`], and writes the contents of [`Session::output`]. Replies are sent in request order, regardless
+//! of the order of the responses. This module never reads a clock, opens a socket or blocks.
 //!
 //! ```text
 //! socket -> read_buffer -> decode -> session -> SessionCall -> node
 //! socket <- output      <- reply  <- session <- complete    <- node
 //! ```
 //!
-//! What a session must know of the node that hosts it stands in one [`Endpoint`] per node, which all its sessions share:
-//! the cluster as clients see it (kept up to date by the host), the limits and the password.
+//! All sessions of a node share one [`Endpoint`]. It holds the clients' view of the cluster (which the host keeps up to
+//! date), the limits and the password.
 //!
-//! | layer       | files                                                                                  |
-//! |-------------|----------------------------------------------------------------------------------------|
-//! | bytes       | `decode`, `reply`, `output`, `token`: requests out of bytes, replies into bytes         |
-//! | one request | `slots`, `words`, `answer`, `options`: how far it is, what its client is told           |
-//! | connection  | `exchange` over `client` and `endpoint`: all requests under way, replies in order       |
-//! | commands    | `data`, `expiry`, `server`, `cluster`, `connection`: one function each                  |
-//! | dispatch    | `commands`, one table of `command` rows; `missing`: what is not in it                   |
-//! | session     | `session`: what a host holds                                                            |
+//! | layer       | files                                                                                    |
+//! |-------------|------------------------------------------------------------------------------------------|
+//! | bytes       | `decode`, `reply`, `output`, `token`: request parsing and reply encoding                 |
+//! | one request | `pipeline`, `errors`, `answer`, `options`: the state of a request, and its reply         |
+//! | connection  | `exchange`, using `client` and `endpoint`: in-flight requests and reply ordering         |
+//! | commands    | `data`, `expiry`, `conditional`, `server`, `cluster`, `connection`: one handler each     |
+//! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
+//! | session     | `session`: the interface for the host                                                    |
 //!
-//! The host's turn, in full:
+//! The complete sequence for a host:
 //!
 //! ```text
 //! while session.wants_input() and the socket has bytes:   read into session.read_buffer()
-//! session.advance(now, &mut calls)                        also after completions, once per turn and dirty session
+//! session.advance(now, &mut calls)                        also after completions, once per iteration and dirty session
 //! for call in calls: node.handle(Client { call: CallId { connection, call.sequence }, request: call.request })
 //! on Reply { call, response }:  session.complete(now, call.sequence, response, &mut calls)    (may append calls)
-//! once per turn: write session.output() with one writev;  session.close() says whether to close after (or at once)
-//! every second or so: session.on_tick(now)
-//! connections and calls under way are counted by the host, ended requests by the session
-//! on a lost connection: the host tells the node `ClientGone` for each of session.waiting_calls(), then drops it
+//! once per iteration: write session.output() with one writev;  session.close() says whether and when to close
+//! about once per second: session.on_tick(now)
+//! the host counts connections and in-flight calls; the session counts completed requests
+//! on a lost connection: the host sends the node `ClientGone` for each of session.waiting_calls(), then drops it
 //! ```
 
 mod client;

@@ -1,4 +1,4 @@
-//! The options of `Q.GET`, `Q.PUT` and `Q.DEL`.
+//! Option parsing for `Q.GET`, `Q.PUT`, `Q.DEL` and `Q.CONSISTENCY`.
 
 use super::client::ConnectionLevels;
 use super::decode::Request;
@@ -9,7 +9,7 @@ use quorate_core::types::keyspace::{Consistency, Regional};
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::{CausalContext, Version};
 
-/// What stood behind the key and value.
+/// The options that follow the key and value.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) consistency: Consistency,
@@ -21,13 +21,13 @@ pub(super) struct Options {
     pub(super) meta: bool,
 }
 
-/// The longest time that a request may ask for, in milliseconds.
+/// Maximum `TIMEOUT` of a request, in milliseconds.
 const TIMEOUT_MILLIS_MAX: u64 = 60_000;
 
-/// Reads the options from argument `from` on. The key is the first argument.
+/// Parses the options starting at argument `from`. The key must be argument 1.
 ///
 /// # Errors
-/// An error line that says what is wrong and what would be right.
+/// Returns an error line that states what is wrong and what is expected.
 pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &Tokens) -> Result<Options, String> {
     let mut options = Options::default();
     let mut at = from;
@@ -63,21 +63,21 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
                 options.id = Some(operation_id(request, at)?);
                 taken = 3;
             }
-            b"r" => return Err("ERR R is for reads; a write takes W".to_owned()),
-            b"w" => return Err("ERR W is for writes; a read takes R".to_owned()),
+            b"r" => return Err("ERR R applies only to reads; use W for a write".to_owned()),
+            b"w" => return Err("ERR W applies only to writes; use R for a read".to_owned()),
             b"version" | b"id" => {
-                return Err(format!("ERR {} is for writes", shown.to_string().to_uppercase()));
+                return Err(format!("ERR {} applies only to writes", shown.to_string().to_uppercase()));
             }
             b"ttl" if request.arg(0).eq_ignore_ascii_case(b"q.put") => {
                 let millis = number(of(1)?).filter(|millis| *millis > 0);
-                let span = Duration::from_millis(millis.ok_or("ERR TTL takes milliseconds from 1 on")?);
+                let span = Duration::from_millis(millis.ok_or("ERR TTL must be a positive number of milliseconds")?);
                 options.lasts = Lifetime::For(span);
             }
-            b"ttl" => return Err("ERR TTL is for Q.PUT".to_owned()),
+            b"ttl" => return Err("ERR TTL applies only to Q.PUT".to_owned()),
             _ => {
                 let known =
                     if is_read { "CTX LEVEL R TIMEOUT META" } else { "CTX LEVEL W TTL ID VERSION TIMEOUT META" };
-                return Err(format!("ERR unknown option '{shown}'; there are {known}"));
+                return Err(format!("ERR unknown option '{shown}'; supported: {known}"));
             }
         }
         at += taken;
@@ -86,22 +86,22 @@ pub(super) fn parse(request: &Request<'_>, from: usize, is_read: bool, tokens: &
     Ok(options)
 }
 
-/// What stands behind `ID`.
+/// Parses the two arguments after the `ID` at position `at`.
 pub(super) fn operation_id(request: &Request<'_>, at: usize) -> Result<OperationId, String> {
     let sequence =
-        number(request.arg(at + 2)).ok_or("ERR ID takes a client's name and its count: ID client sequence")?;
+        number(request.arg(at + 2)).ok_or("ERR ID expects a client id and a sequence number: ID client sequence")?;
     let id = OperationId::checked(request.own(at + 1), sequence);
-    id.ok_or_else(|| "ERR the client's name in ID has 1 to 64 bytes".to_owned())
+    id.ok_or_else(|| "ERR the client id in ID must have 1 to 64 bytes".to_owned())
 }
 
 fn once(level: &mut Option<Consistency>, value: Consistency) -> Result<(), String> {
     match level.replace(value) {
         None => Ok(()),
-        Some(_) => Err("ERR a request has one level: LEVEL, R or W, once".to_owned()),
+        Some(_) => Err("ERR only one of LEVEL, R and W may be given, and only once".to_owned()),
     }
 }
 
-/// The levels that a request can name.
+/// The named consistency levels.
 const LEVELS: [(&str, Consistency); 8] = [
     ("one", Consistency::One),
     ("two", Consistency::Two),
@@ -113,19 +113,19 @@ const LEVELS: [(&str, Consistency); 8] = [
     (Regional::EachQuorum.name(), Consistency::Regional(Regional::EachQuorum)),
 ];
 
-/// The level of a word.
+/// Parses the name of a consistency level.
 fn level_of(word: &[u8]) -> Result<Consistency, String> {
     let named = LEVELS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));
     named.map(|(_, level)| *level).ok_or_else(|| {
         let (shown, known) = (word.escape_ascii(), LEVELS.map(|(name, _)| name).join(", "));
-        format!("LEVEL '{shown}' is none of {known}")
+        format!("LEVEL '{shown}' is unknown; expected one of {known}")
     })
 }
 
-/// The word for what the keyspace says.
+/// The level name that selects the keyspace's default.
 const KEYSPACE: &str = "keyspace";
 
-/// How a level is told: as it can be said again.
+/// Formats a level in the form in which a client can specify it.
 pub(super) fn name_of(level: Consistency) -> String {
     let named = LEVELS.iter().find(|(_, known)| *known == level).map(|(name, _)| *name);
     match level {
@@ -134,11 +134,11 @@ pub(super) fn name_of(level: Consistency) -> String {
     }
 }
 
-/// What a connection asks for after `Q.CONSISTENCY`: one level for reads and writes, or `READ` and `WRITE` with one each. A
-/// number of copies will do as well.
+/// Parses the arguments of `Q.CONSISTENCY`: one level for both reads and writes, or `READ` and `WRITE` with a level
+/// each. A level may also be a number of replicas.
 ///
 /// # Errors
-/// As [`parse`].
+/// Returns an error line, like [`parse`].
 pub(super) fn levels(request: &Request<'_>, before: ConnectionLevels) -> Result<ConnectionLevels, String> {
     let level = |word: &[u8]| {
         let is_keyspace = word.eq_ignore_ascii_case(KEYSPACE.as_bytes());
@@ -155,31 +155,32 @@ pub(super) fn levels(request: &Request<'_>, before: ConnectionLevels) -> Result<
             b"write" => &mut levels.write,
             _ => {
                 return Err(
-                    "ERR Q.CONSISTENCY takes a level for reads and writes, or [READ level] [WRITE level]".to_owned()
+                    "ERR Q.CONSISTENCY expects one level for both reads and writes, or [READ level] [WRITE level]"
+                        .to_owned(),
                 );
             }
         };
-        *place = level(request.arg_if(at + 1).ok_or("ERR READ and WRITE need a level each")?)?;
+        *place = level(request.arg_if(at + 1).ok_or("ERR READ and WRITE must each be followed by a level")?)?;
     }
     Ok(levels)
 }
 
-/// A level by its word, or as so many copies.
+/// Parses a level given by name or as a number of replicas.
 fn level_or_count(word: &[u8]) -> Result<Consistency, String> {
     if number(word).is_some() { homes(word) } else { level_of(word) }
 }
 
 fn homes(word: &[u8]) -> Result<Consistency, String> {
     let count = number(word).and_then(|count| u8::try_from(count).ok()).filter(|&count| count > 0);
-    count.map(Consistency::Homes).ok_or_else(|| "LEVEL R and W take a number of copies from 1 on".to_owned())
+    count.map(Consistency::Homes).ok_or_else(|| "LEVEL R and W must be a number of replicas from 1 to 255".to_owned())
 }
 
 pub(super) fn timeout(word: &[u8]) -> Result<Duration, String> {
     let millis = number(word).filter(|millis| (1..=TIMEOUT_MILLIS_MAX).contains(millis));
-    millis.map(Duration::from_millis).ok_or_else(|| "ERR TIMEOUT takes 1 to 60000 milliseconds".to_owned())
+    millis.map(Duration::from_millis).ok_or_else(|| "ERR TIMEOUT must be between 1 and 60000 milliseconds".to_owned())
 }
 
-/// A decimal number.
+/// Parses an unsigned decimal number.
 pub(super) fn number(word: &[u8]) -> Option<u64> {
     std::str::from_utf8(word).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }
@@ -229,37 +230,38 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said() {
         for (line, expected) in [
-            ("q.get k w 1", "ERR W is for writes; a read takes R"),
-            ("q.put k v r 1", "ERR R is for reads; a write takes W"),
-            ("q.get k id me 1", "ERR ID is for writes"),
+            ("q.get k w 1", "ERR W applies only to writes; use R for a read"),
+            ("q.put k v r 1", "ERR R applies only to reads; use W for a write"),
+            ("q.get k id me 1", "ERR ID applies only to writes"),
             ("q.get k level", "ERR level needs 1 more argument(s)"),
             (
                 "q.get k level most",
-                "LEVEL 'most' is none of one, two, quorum, all, linearizable, local_one, local_quorum, each_quorum",
+                "LEVEL 'most' is unknown; expected one of one, two, quorum, all, linearizable, local_one, \
+                 local_quorum, each_quorum",
             ),
-            ("q.get k level one r 1", "ERR a request has one level: LEVEL, R or W, once"),
-            ("q.get k r 0", "LEVEL R and W take a number of copies from 1 on"),
-            ("q.get k r 256", "LEVEL R and W take a number of copies from 1 on"),
-            ("q.get k timeout 0", "ERR TIMEOUT takes 1 to 60000 milliseconds"),
-            ("q.get k timeout 60001", "ERR TIMEOUT takes 1 to 60000 milliseconds"),
-            ("q.get k timeout +5", "ERR TIMEOUT takes 1 to 60000 milliseconds"),
-            ("q.get k soon", "ERR unknown option 'soon'; there are CTX LEVEL R TIMEOUT META"),
+            ("q.get k level one r 1", "ERR only one of LEVEL, R and W may be given, and only once"),
+            ("q.get k r 0", "LEVEL R and W must be a number of replicas from 1 to 255"),
+            ("q.get k r 256", "LEVEL R and W must be a number of replicas from 1 to 255"),
+            ("q.get k timeout 0", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
+            ("q.get k timeout 60001", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
+            ("q.get k timeout +5", "ERR TIMEOUT must be between 1 and 60000 milliseconds"),
+            ("q.get k soon", "ERR unknown option 'soon'; supported: CTX LEVEL R TIMEOUT META"),
             ("q.put k v id me", "ERR id needs 2 more argument(s)"),
-            ("q.put k v id me x", "ERR ID takes a client's name and its count: ID client sequence"),
-            ("q.put k v id \"\" 1", "ERR the client's name in ID has 1 to 64 bytes"),
+            ("q.put k v id me x", "ERR ID expects a client id and a sequence number: ID client sequence"),
+            ("q.put k v id \"\" 1", "ERR the client id in ID must have 1 to 64 bytes"),
             (
                 "q.put k v ctx q1abc",
-                "ERR CTX is not a token that a reply carried for this key; pass back what Q.GET META or Q.PUT returned",
+                "ERR CTX is not a valid token for this key; pass the token returned by Q.GET META or Q.PUT",
             ),
             (
                 "q.put k v version 17.n2.i9.4",
-                "ERR VERSION is not what an indeterminate reply said of this very write; nothing was done: leave it out to write \
-                 something new",
+                "ERR VERSION does not match an indeterminate attempt of this exact write; nothing was written; omit \
+                 VERSION to make a new write",
             ),
-            ("q.put k v ttl 0", "ERR TTL takes milliseconds from 1 on"),
-            ("q.put k v ttl soon", "ERR TTL takes milliseconds from 1 on"),
-            ("q.get k ttl 5", "ERR TTL is for Q.PUT"),
-            ("q.del k ttl 5", "ERR TTL is for Q.PUT"),
+            ("q.put k v ttl 0", "ERR TTL must be a positive number of milliseconds"),
+            ("q.put k v ttl soon", "ERR TTL must be a positive number of milliseconds"),
+            ("q.get k ttl 5", "ERR TTL applies only to Q.PUT"),
+            ("q.del k ttl 5", "ERR TTL applies only to Q.PUT"),
         ] {
             assert_eq!(parsed(line), Err(expected.to_owned()), "{line}");
         }

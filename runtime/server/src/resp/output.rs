@@ -1,50 +1,51 @@
-//! What a connection still has to write: small replies gathered in one buffer, large values as chunks of their own.
+//! The output buffer of a connection: small replies are gathered in one buffer, and large values are kept as separate
+//! chunks.
 //!
-//! A value of [`OWN_CHUNK_BYTES_MIN`] or more is not copied: its `Bytes` takes a place between two pieces of buffer,
-//! and the host writes all pieces with one `writev` ([`Buf::chunks_vectored`]).
+//! A value of at least [`OWN_CHUNK_BYTES_MIN`] bytes is not copied. Its `Bytes` is queued between two parts of the
+//! buffer, and the host writes all chunks with one `writev` ([`Buf::chunks_vectored`]).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// From this length on a value is written from where it lies. Below it, a copy costs less than another piece.
+/// Minimum size of a value that is written without copying. Below it, a copy is cheaper than another chunk.
 pub(super) const OWN_CHUNK_BYTES_MIN: usize = 4_096;
 
 /// Bytes waiting to be written, in order.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Finished pieces, oldest first.
+    /// Completed chunks, oldest first.
     chunks: VecDeque<Bytes>,
-    /// Bytes in `chunks`.
+    /// Total bytes in `chunks`.
     chunk_bytes: usize,
-    /// What is being added to; comes after all chunks.
+    /// The buffer being appended to. It follows all chunks.
     tail: BytesMut,
-    /// Bytes that have left.
+    /// Total bytes written so far.
     written: u64,
 }
 
 impl Output {
-    /// How many bytes wait.
+    /// Returns the number of unwritten bytes.
     pub fn len(&self) -> usize {
         self.chunk_bytes + self.tail.len()
     }
 
-    /// Whether nothing waits.
+    /// Returns whether all output has been written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many bytes have been written so far.
+    /// Returns the total number of bytes written so far.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Where small replies are appended.
+    /// Returns the buffer to which small replies are appended.
     pub(super) fn tail(&mut self) -> &mut BytesMut {
         &mut self.tail
     }
 
-    /// Appends bytes: by copy when they are few, otherwise as a piece of their own.
+    /// Appends `bytes`, by copying if it is small and as a separate chunk otherwise.
     pub(super) fn append(&mut self, bytes: Bytes) {
         if bytes.len() < OWN_CHUNK_BYTES_MIN {
             self.tail.put_slice(&bytes);
@@ -84,7 +85,7 @@ impl Buf for Output {
     }
 
     fn advance(&mut self, mut count: usize) {
-        assert!(count <= self.len(), "no more can have been written than was there");
+        assert!(count <= self.len(), "cannot advance past the end of the output");
         self.written += count as u64;
         while let Some(front) = self.chunks.front_mut() {
             let step = count.min(front.len());
@@ -97,7 +98,7 @@ impl Buf for Output {
             self.chunks.pop_front();
         }
         if count == self.tail.len() {
-            // `clear` keeps the allocation where `advance` would shrink it.
+            // `clear` keeps the allocation, whereas `advance` would shrink it.
             self.tail.clear();
         } else {
             self.tail.advance(count);
@@ -143,6 +144,6 @@ mod tests {
         output.append(value.clone());
         assert_eq!(output.chunk().as_ptr(), value.as_ptr());
         output.append(value.slice(1..));
-        assert_eq!(output.tail().len(), OWN_CHUNK_BYTES_MIN - 1, "one byte shorter is copied");
+        assert_eq!(output.tail().len(), OWN_CHUNK_BYTES_MIN - 1, "a value one byte below the threshold is copied");
     }
 }

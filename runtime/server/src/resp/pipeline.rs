@@ -1,11 +1,11 @@
-//! Requests under way on one connection, in the order in which they came.
+//! Pipeline slots: the in-flight requests of one connection, in arrival order.
 //!
-//! A slot opens when a request is taken and closes when its reply has been written; slots close in order. One request
-//! may ask the node several things ([`Join`]), each under a number of its own: `slot << 12 | part`.
+//! A slot opens when a request is accepted and closes when its reply has been written. Slots close in order. One
+//! request may make several calls to the node ([`Join`]), each with its own sequence number: `slot << 12 | part`.
 //!
-//! A client expects its own requests to take effect in the order in which it sent them, answered or not. The node works
-//! on many at once, so [`KeyMarks`] remembers which keys are being read and written: a request that could overtake one
-//! before it waits.
+//! A client expects its pipelined requests to take effect in the order in which it sent them, but the node executes
+//! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
+//! an earlier one waits.
 
 use super::conditional::Told;
 use super::errors::{self, Asked};
@@ -20,95 +20,95 @@ use quorate_core::types::time::{Now, WallTime};
 use quorate_core::types::version::Values;
 use std::collections::VecDeque;
 
-/// Bits of a call's number that name the part of a request.
+/// Bits of a call's sequence number that identify the part of the request.
 const PART_BITS: u32 = 12;
-/// Added to the part in the second step of a two-step part.
+/// Offset added to the part index for the second step of a two-step part.
 pub(super) const SECOND_STEP: usize = 1 << (PART_BITS - 1);
 
-/// A call's number.
+/// Returns the sequence number of a call.
 pub(super) fn sequence(slot: u64, part: usize) -> u64 {
     assert!(part < 1 << PART_BITS);
     slot << PART_BITS | part as u64
 }
 
-/// The slot and part that a call's number names.
+/// Splits a call's sequence number into slot and part.
 pub(super) fn slot_and_part(sequence: u64) -> (u64, usize) {
     (sequence >> PART_BITS, (sequence & ((1 << PART_BITS) - 1)) as usize)
 }
 
-/// One request that has not been answered.
+/// One request whose reply has not been written yet.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) state: State,
-    /// What its calls do; a second step always deletes.
+    /// The operation of its calls. A second step is always a delete.
     pub(super) op: Op,
-    /// What is written once the state allows.
+    /// The form of its reply.
     pub(super) shape: Shape,
     pub(super) asked: Asked,
-    /// The key of a single call, where its context is told or remembered, or where it writes.
+    /// The key of a single-key call that writes, or whose context is returned or remembered.
     pub(super) key: Option<Key>,
-    /// What that writes, unless it deletes.
+    /// The value that such a call writes; `None` for a delete.
     pub(super) value: Option<Bytes>,
-    /// When it was taken, on the host's monotonic clock.
+    /// When the request was accepted, on the host's monotonic clock.
     pub(super) started_micros: u64,
-    /// Bytes that it may occupy, counted against the connection.
+    /// Estimated bytes for the request and its reply, counted against the connection's limit.
     pub(super) charge: usize,
-    /// How many keys it has marked.
+    /// Number of its entries in `KeyMarks`.
     pub(super) marks: usize,
-    /// The client does not want the reply.
+    /// Whether the client has suppressed the reply.
     pub(super) is_silent: bool,
 }
 
-/// How far a request is.
+/// The progress of a request.
 #[derive(Debug)]
 pub(super) enum State {
-    /// One call is at the node.
+    /// Its single call is in flight.
     Waiting,
-    /// It is answered, and what the calendar showed then.
+    /// The response has arrived, at this wall-clock time.
     Answered(ClientResponse, WallTime),
-    /// Several calls make one reply.
+    /// The results of several calls are being combined into one reply.
     Joining(Box<Join>),
-    /// The reply stands already, and waits for those before it.
+    /// The reply is already encoded and waits for the earlier ones.
     Written(Bytes),
 }
 
-/// What a reply looks like.
+/// The form of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// The value, or nothing.
+    /// The value, or null.
     Value,
     /// `OK`.
     Ok,
-    /// How long the value is.
+    /// The length of the value.
     Length,
     /// `string` or `none`.
     Type,
-    /// How many seconds the value lasts.
+    /// The remaining TTL in seconds.
     Seconds,
-    /// How many milliseconds it lasts.
+    /// The remaining TTL in milliseconds.
     Millis,
-    /// 1 if something was there to change, and 0 if not.
+    /// 1 if there was a value to change, otherwise 0.
     Found,
-    /// All values.
+    /// All sibling values.
     Values,
-    /// The version, or nothing where none was ever written.
+    /// The version, or null if the key was never written.
     Version,
-    /// The value and what is known about it.
+    /// The values with their metadata.
     ReadMeta,
-    /// The context of a write.
+    /// The causal context after a write.
     Context,
-    /// What is known about a write.
+    /// The metadata of a write.
     WriteMeta,
-    /// What came of an attempt.
+    /// The result of a conditional write.
     Attempt(Told),
-    /// What is known about the node's own copy, without its values.
+    /// A summary of this node's own replica, without the values.
     Held,
-    /// Whatever the join says.
+    /// Determined by the `JoinKind` of a multi-key request.
     Joined,
 }
 
 impl Shape {
-    /// Whether a client has read, or written, what its reply is about.
+    /// Returns whether the client has seen the value after this reply, by reading or writing it.
     fn shows(self) -> bool {
         match self {
             Self::Value | Self::Values | Self::ReadMeta | Self::Ok | Self::Context | Self::WriteMeta | Self::Joined => {
@@ -121,7 +121,7 @@ impl Shape {
 }
 
 impl Slot {
-    /// A reply that stands already.
+    /// Creates a slot for a reply that is already encoded.
     pub(super) fn written(reply: Bytes) -> Self {
         let (op, shape, asked) = (Op::Get, Shape::Joined, Asked::new(None, Consistency::Keyspace, true));
         let state = State::Written(reply);
@@ -139,7 +139,7 @@ impl Slot {
         }
     }
 
-    /// Takes in the answer of one call. Returns the key whose second step is due.
+    /// Records the response to one call. Returns the key if its second step must be sent now.
     pub(super) fn on_answer(
         &mut self,
         now: Now,
@@ -180,13 +180,16 @@ impl Slot {
                 let failure = is_failure.then(words).flatten();
                 join.on_answer(part, response.outcome, failure)
             }
-            State::Answered(..) | State::Written(_) => panic!("a call is answered once"),
+            State::Answered(..) | State::Written(_) => panic!("a call completes only once"),
         }
     }
 
-    /// The key of one of its calls, if the connection remembers what it has seen of it: of all keys in a session, else of those
-    /// that are kept with siblings. Of these only what showed a value: whoever asks how long it lasts has not read it, and his next
-    /// write must leave it standing. What one copy holds says nothing of what a session has seen.
+    /// Returns the key of a call if the connection should remember its causal context.
+    ///
+    /// Contexts are remembered for keys in siblings keyspaces and, in a session, for all other keys too. For siblings,
+    /// only replies that reveal the value count: a client that asked for the TTL has not read the value, so its next
+    /// write must not supersede it. `Q.HELD` never counts, because one replica's contents say nothing about what the
+    /// session has seen.
     pub(super) fn remembered_key(&self, part: usize, cluster: &Cluster, is_session: bool) -> Option<Key> {
         match &self.state {
             State::Waiting => {
@@ -207,7 +210,7 @@ impl Slot {
         }
     }
 
-    /// Whether its client is shown one value of a key, however many there are.
+    /// Returns whether the reply shows only one value per key, even if there are siblings.
     pub(super) fn shows_one(&self) -> bool {
         match &self.state {
             State::Joining(join) => join.kind == JoinKind::Values,
@@ -215,7 +218,7 @@ impl Slot {
         }
     }
 
-    /// Bytes of values that wait in it.
+    /// Returns the bytes of values buffered in this slot.
     pub(super) fn held_bytes(&self) -> usize {
         match &self.state {
             State::Waiting => 0,
@@ -225,7 +228,7 @@ impl Slot {
         }
     }
 
-    /// Whether its reply can be written.
+    /// Returns whether the reply is ready to be written.
     pub(super) fn is_finished(&self) -> bool {
         match &self.state {
             State::Waiting => false,
@@ -235,57 +238,58 @@ impl Slot {
     }
 }
 
-/// What a request over several keys does with each.
+/// The operation that a multi-key request performs on each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JoinKind {
-    /// `MGET`: all values.
+    /// `MGET`: returns all values.
     Values,
-    /// `EXISTS`: how many are there.
+    /// `EXISTS`: counts the keys that exist.
     Count,
-    /// `DEL`: each is read, then deleted whatever the read said; how many were there.
+    /// `DEL`: reads each key, deletes it regardless of the result, and counts those that existed.
     Delete,
-    /// `MSET`: all stored.
+    /// `MSET`: stores all values.
     Store,
 }
 
-/// One of several keys of a request.
+/// The state of one key of a multi-key request.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// At the node.
+    /// The call is in flight.
     Open(Key),
-    /// In the second step; whether the first found a value.
+    /// The second step is in flight. The flag says whether the first step found a value.
     OpenAgain(Key, bool),
-    /// There is nothing.
+    /// The key does not exist.
     Missing,
-    /// There was a value, or it was stored.
+    /// The key existed, or its value was stored.
     Done,
-    /// The value.
+    /// The value that was read.
     Value(Bytes),
-    /// It ended badly.
+    /// The call failed.
     Failed,
 }
 
-/// A request over several keys, being put together.
+/// A multi-key request whose results are being collected.
 #[derive(Debug)]
 pub(super) struct Join {
     pub(super) kind: JoinKind,
     pub(super) parts: Vec<Part>,
-    /// How many parts are at the node.
+    /// Number of parts in flight.
     pub(super) open: usize,
-    /// The first bad end: which part, and its words.
+    /// The first failure: the index of its part and its error message.
     pub(super) failure: Option<(usize, String)>,
-    /// Bytes of all values.
+    /// Total bytes of the values read.
     pub(super) value_bytes: usize,
 }
 
 impl Join {
-    /// A join that waits for all of these.
+    /// Creates a join that waits for all `parts`.
     pub(super) fn new(kind: JoinKind, parts: Vec<Part>) -> Self {
         let open = parts.len();
         Self { kind, parts, open, failure: None, value_bytes: 0 }
     }
 
-    /// Takes in one answer; `failure` are its words when it ended badly. Returns the key whose second step is due.
+    /// Records the outcome of one part; `failure` is its error message if it failed. Returns the key if its second step
+    /// must be sent now.
     pub(super) fn on_answer(&mut self, part: usize, outcome: Outcome, failure: Option<String>) -> Option<Key> {
         let place = &mut self.parts[part];
         let before = std::mem::replace(place, Part::Failed);
@@ -312,13 +316,13 @@ impl Join {
                     _ => Part::Missing,
                 }
             }
-            Part::Missing | Part::Done | Part::Value(_) | Part::Failed => panic!("a call is answered once"),
+            Part::Missing | Part::Done | Part::Value(_) | Part::Failed => panic!("a call completes only once"),
         }
         self.open -= 1;
         None
     }
 
-    /// The key of a part that is at the node.
+    /// Returns the key of a part that is in flight.
     pub(super) fn key(&self, part: usize) -> Option<&Key> {
         match &self.parts[part] {
             Part::Open(key) | Part::OpenAgain(key, _) => Some(key),
@@ -326,12 +330,12 @@ impl Join {
         }
     }
 
-    /// How many parts came to something.
+    /// Returns the number of parts that found or stored a value.
     pub(super) fn done(&self) -> usize {
         self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Value(_))).count()
     }
 
-    /// What a failed request is told: the words, and how far the other keys came.
+    /// Returns the error reply if any part failed: its message and, for writes, how many other keys succeeded.
     pub(super) fn failure_text(&self) -> Option<String> {
         let (part, words) = self.failure.as_ref()?;
         let keys = self.parts.len();
@@ -346,24 +350,25 @@ impl Join {
     }
 }
 
-/// Which keys the requests under way read and write: 31 bits of hash each, the lowest bit set for a write.
+/// The keys that in-flight requests read and write. Each mark is a 31-bit hash of the key, with the lowest bit set for
+/// a write.
 ///
-/// Two keys with one hash only make a request wait that need not.
+/// A hash collision only delays a request unnecessarily.
 #[derive(Debug, Default)]
 pub(super) struct KeyMarks(VecDeque<u32>);
 
 impl KeyMarks {
-    /// The mark of a key.
+    /// Returns the mark of a key.
     pub(super) fn mark(key: &[u8], is_write: bool) -> u32 {
         (xxhash_rust::xxh3::xxh3_64(key) as u32) << 1 | u32::from(is_write)
     }
 
-    /// Whether a read of this key would meet a write under way, or the reverse.
+    /// Returns whether a read of this key would conflict with an in-flight write, or a write with an in-flight read.
     pub(super) fn has_opposite(&self, mark: u32) -> bool {
         self.contains(mark ^ 1)
     }
 
-    /// Whether a write of this key would meet another.
+    /// Returns whether a write of this key is in flight.
     pub(super) fn has_write(&self, mark: u32) -> bool {
         self.contains(mark | 1)
     }
@@ -383,7 +388,7 @@ impl KeyMarks {
         self.0.drain(..count);
     }
 
-    /// Whether nothing is marked.
+    /// Returns whether no key is marked.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

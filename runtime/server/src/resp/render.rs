@@ -1,4 +1,4 @@
-//! Answers into replies: what a finished slot is written as.
+//! Encodes the node's responses as RESP replies, one for each finished pipeline slot.
 
 use super::conditional;
 use super::endpoint::{Endpoint, SessionLimits};
@@ -16,11 +16,11 @@ use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
     let Slot { state, shape, asked, key, value, op, .. } = slot;
     match state {
-        State::Waiting => panic!("a slot is written when it is finished"),
+        State::Waiting => panic!("only finished slots are written"),
         State::Written(bytes) => output.append(bytes),
         State::Answered(response, _) if errors::is_failure(&response.outcome) => {
             let mut text = errors::error(&response, &asked, || endpoint.cluster.metrics.health()).unwrap_or_default();
-            // A client that writes the same once more says by this that it is the same write.
+            // A client that retries passes this token back to identify the retry as the same write.
             if response.outcome == Outcome::Unknown
                 && !response.version.is_absent()
                 && let (Some(key), Op::Put | Op::Del) = (&key, op)
@@ -33,14 +33,15 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
         }
         State::Answered(response, at) => {
             let token = || {
-                let key = key.as_ref().expect("whoever tells a context knows its key");
+                let key = key.as_ref().expect("a reply with a context token belongs to a single key");
                 endpoint.tokens.encode(key.bytes(), &response.context)
             };
             let at = asked.is_dated().then_some(at);
             match shape {
                 Shape::ReadMeta | Shape::WriteMeta => {
                     let (context, is_read) = (token(), shape == Shape::ReadMeta);
-                    // The level that held: where others stood in for homes, the one that was asked for did not.
+                    // Report the level that was achieved. If fallback replicas were used, that is not the requested
+                    // one.
                     let level = if response.hints > 0 { "sloppy".to_owned() } else { asked.level_text() };
                     Told { response, at, context, level }.write(is_read, protocol, endpoint, output);
                 }
@@ -72,15 +73,17 @@ fn answered(response: ClientResponse, shape: Shape, protocol: Protocol, output: 
                 value_or_null(value, protocol, output);
             }
         }
-        Shape::Context | Shape::WriteMeta | Shape::ReadMeta | Shape::Held => panic!("they say more than the outcome"),
-        Shape::Joined => panic!("a joined reply has parts"),
+        Shape::Context | Shape::WriteMeta | Shape::ReadMeta | Shape::Held => {
+            panic!("these reply shapes need more than the outcome and are written by the caller")
+        }
+        Shape::Joined => panic!("a multi-key reply is written from its parts"),
     }
 }
 
-/// What a reply with `META` tells.
+/// The contents of a reply with `META`.
 struct Told {
     response: ClientResponse,
-    /// When it was answered, if versions tell times.
+    /// The time of the response, if the keyspace's versions are timestamps.
     at: Option<WallTime>,
     context: String,
     level: String,
@@ -125,7 +128,7 @@ impl Told {
     }
 }
 
-/// What the node's own copy holds: how much, and since when, but no value.
+/// Writes a summary of this node's own replica: version, number and size of the values, and age, but not the values.
 fn held(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>) {
     let ClientResponse { outcome, version, .. } = response;
     let count = if let Outcome::Values(values) = outcome { values.count() } else { 0 };
@@ -141,13 +144,13 @@ fn held(response: &ClientResponse, at: Option<WallTime>, writer: &mut Writer<'_>
     }
 }
 
-/// How long ago a version was written, as far as clocks agree; nothing where none was.
+/// Returns the age of a version, which is only as accurate as the clocks. Returns `None` if the key was never written.
 fn age_millis(version: Version, at: Option<WallTime>) -> Option<i64> {
     let age = Hlc::of_wall(at?).since(version.hlc).as_micros() / 1_000;
     (!version.is_absent()).then(|| i64::try_from(age).unwrap_or(i64::MAX))
 }
 
-/// What a command without `META` returns: of several values, which only a keyspace with siblings has, the newest.
+/// Returns the value for a command without `META`. If the key has siblings, this is the newest one.
 fn single(outcome: Outcome) -> Option<Bytes> {
     found(outcome).map(|values| values.first)
 }
@@ -184,10 +187,12 @@ fn joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut O
     match join.kind {
         JoinKind::Store => writer.ok(),
         JoinKind::Count | JoinKind::Delete => writer.integer(join.done() as i64),
-        // One reply must leave room for the client to take it.
+        // A single reply must stay well below the output limit, so that the client has time to read it.
         JoinKind::Values if join.value_bytes > limits.output_bytes_max / 4 * 3 => {
             let (bytes, bytes_max) = (join.value_bytes, limits.output_bytes_max / 4 * 3);
-            writer.error(format_args!("ERR the values have {bytes} bytes together, at most {bytes_max} fit one reply"));
+            writer.error(format_args!(
+                "ERR the values total {bytes} bytes, but one reply can hold at most {bytes_max}; request fewer keys"
+            ));
         }
         JoinKind::Values => {
             writer.array(join.parts.len());
@@ -202,12 +207,13 @@ fn joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut O
     }
 }
 
-/// What `PTTL` says of a value that is there: milliseconds, at least 1 as long as it lasts, or -1 if it does not end.
+/// Returns the `PTTL` reply for an existing value: the remaining milliseconds, at least 1, or -1 if it has no TTL.
 fn millis(lasts: Option<Duration>) -> i64 {
     lasts.map_or(-1, |lasts| i64::try_from(lasts.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX).max(1))
 }
 
-/// What `TTL` says of it: seconds, rounded as Redis does, so that a time that was just set is told as it was set.
+/// Returns the `TTL` reply for an existing value: seconds, rounded as in Redis, so that a TTL that was just set reads
+/// back unchanged.
 fn seconds(lasts: Option<Duration>) -> i64 {
     match millis(lasts) {
         -1 => -1,

@@ -1,26 +1,26 @@
-//! Replies into bytes: RESP2, or RESP3 where the client asked for it.
+//! Reply encoding: RESP2, or RESP3 if the client requested it.
 //!
-//! A [`Writer`] appends to a buffer and keeps nothing. Text that came from outside goes through [`Writer::error`] or a
-//! bulk string only, so no reply can be broken by what a client sent.
+//! A [`Writer`] appends to a buffer and has no other state. Untrusted text is written only through [`Writer::error`] or
+//! as a bulk string, so client input cannot break the framing of a reply.
 
 use bytes::{BufMut, BytesMut};
 use std::fmt::{self, Display, Write};
 
-/// The Redis whose commands we follow: what clients read to learn what they may send.
+/// The Redis version that this server reports. Clients use it to decide which commands they may send.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
-/// Which of the two protocols a connection speaks.
+/// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// What every client speaks that did not ask for more.
+    /// The default.
     #[default]
     Resp2,
-    /// After `HELLO 3`.
+    /// Selected with `HELLO 3`.
     Resp3,
 }
 
 impl Protocol {
-    /// Its number.
+    /// Returns the version number.
     pub fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
@@ -37,59 +37,59 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer of that protocol.
+    /// Creates a writer that appends to `out` in the given protocol.
     pub fn new(out: &'a mut BytesMut, protocol: Protocol) -> Self {
         Self { out, protocol }
     }
 
-    /// The protocol it writes.
+    /// Returns the protocol version.
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// `+text`; `text` is ours and has no line end.
+    /// Writes a simple string. `text` must not contain a line ending.
     pub fn simple(&mut self, text: &'static str) {
         self.out.put_u8(b'+');
         self.out.put_slice(text.as_bytes());
         self.end();
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     pub fn ok(&mut self) {
         self.out.put_slice(b"+OK\r\n");
     }
 
-    /// `-text`; line ends within become spaces.
+    /// Writes an error reply, replacing any line endings in `text` with spaces.
     pub fn error(&mut self, text: impl Display) {
         self.out.put_u8(b'-');
-        write!(OneLine(self.out), "{text}").expect("a buffer takes all that is written to it");
+        write!(OneLine(self.out), "{text}").expect("writing to a buffer cannot fail");
         self.end();
     }
 
-    /// `:value`.
+    /// Writes an integer.
     pub fn integer(&mut self, value: i64) {
         self.out.put_u8(b':');
         self.number(value);
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.bulk_header(bytes.len());
         self.out.put_slice(bytes);
         self.end();
     }
 
-    /// The length line of a bulk string whose bytes and line end the caller appends.
+    /// Writes the length line of a bulk string. The caller appends the bytes and the line ending.
     pub fn bulk_header(&mut self, bytes: usize) {
         self.header(b'$', bytes);
     }
 
-    /// What [`Self::bulk_header`] begins, this ends.
+    /// Writes the line ending that completes a bulk string started with [`Self::bulk_header`].
     pub fn end(&mut self) {
         self.out.put_slice(b"\r\n");
     }
 
-    /// A text for people: `INFO` and its like.
+    /// Writes human-readable text, such as the reply of `INFO`: a verbatim string in RESP3, a bulk string in RESP2.
     pub fn text(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
@@ -102,7 +102,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Nothing.
+    /// Writes a null.
     pub fn null(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.out.put_slice(b"$-1\r\n"),
@@ -110,12 +110,12 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Begins an array of so many replies.
+    /// Starts an array of `length` elements.
     pub fn array(&mut self, length: usize) {
         self.header(b'*', length);
     }
 
-    /// Begins a map of so many pairs: a flat array in RESP2.
+    /// Starts a map of `pairs` entries, which is a flat array in RESP2.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', pairs * 2),
@@ -123,7 +123,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Begins a set of so many replies: an array in RESP2.
+    /// Starts a set of `length` elements, which is an array in RESP2.
     pub fn set(&mut self, length: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', length),
@@ -133,7 +133,7 @@ impl<'a> Writer<'a> {
 
     fn header(&mut self, mark: u8, length: usize) {
         self.out.put_u8(mark);
-        self.number(i64::try_from(length).expect("lengths fit"));
+        self.number(i64::try_from(length).expect("a length fits in i64"));
     }
 
     fn number(&mut self, value: i64) {
@@ -142,7 +142,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Lets text through on one line.
+/// A `fmt::Write` adapter that replaces line endings with spaces.
 struct OneLine<'a>(&'a mut BytesMut);
 
 impl fmt::Write for OneLine<'_> {

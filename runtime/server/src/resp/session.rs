@@ -1,13 +1,15 @@
-//! One connection as a value: bytes in, calls out, answers in, bytes out.
+//! The state machine of one RESP connection: turns input bytes into calls, and responses into output bytes.
 //!
-//! The side towards the client: reads requests off the line, looks each up in the table of commands, and lets it be
-//! carried out once there is room. Limits hold for each connection: above [`SessionLimits::in_flight_max`] requests, or
-//! [`SessionLimits::in_flight_bytes_max`] bytes of requests, expected answers and unwritten replies, the next request
-//! waits in the read buffer and the host stops reading. So it does when the node as a whole has much to do and this
-//! connection has a request there already: an overloaded node is slow before it refuses anybody. A client that asks for much and takes nothing is cut off when its
-//! replies exceed [`SessionLimits::output_bytes_max`], or half of that for longer than its patience.
+//! The session parses requests, looks each up in the command table, and executes it once the limits allow. Above
+//! [`SessionLimits::in_flight_max`] requests, or [`SessionLimits::in_flight_bytes_max`] bytes of requests, expected
+//! replies and unwritten replies, the next request waits in the read buffer and the host stops reading. The same
+//! happens if the node as a whole is busy and this connection already has a request in flight, so an overloaded node
+//! slows down before it rejects anything.
 //!
-//! State: the request being received and how long it has taken; everything behind it is the exchange's.
+//! A client that does not read its replies is disconnected when they exceed [`SessionLimits::output_bytes_max`], or
+//! half of that for longer than the client timeout.
+//!
+//! State: the request being received and when it started. Accepted requests belong to the `Exchange`.
 
 use super::command::{Action, Command};
 use super::commands;
@@ -23,36 +25,37 @@ use quorate_core::types::time::{Duration, Instant, Now};
 use std::mem;
 use std::rc::Rc;
 
-/// Room for reading that a connection has while its requests are small.
+/// Size of the read buffer while requests are small.
 const READ_BUFFER_BYTES: usize = 16 << 10;
-/// With less room than this a read would cost more than it brings.
+/// Minimum free buffer space that is worth a read call.
 const READ_ROOM_MIN: usize = 4 << 10;
-/// A sender that is slower than this is taken to be stuck, once its patience is over.
+/// Minimum transfer rate. Once the client timeout has passed, a slower sender is considered stuck.
 const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
-/// After so long a connection counts as silent.
+/// Idle time after which a connection's read buffer is freed.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// One connection.
+/// The state of one RESP connection.
 #[derive(Debug)]
 pub struct Session {
     exchange: Exchange,
     input: BytesMut,
     /// The size of the allocation behind `input`.
     input_allocated: usize,
-    /// How many more bytes the request being received needs, as far as is known.
+    /// Lower bound on the bytes that the current request still needs.
     bytes_wanted: usize,
     decoder: Decoder,
-    /// A whole request waits for room or for those before it.
+    /// Whether a complete request is waiting for capacity or for earlier requests.
     is_blocked: bool,
     born: Instant,
     heard: Instant,
     request_since: Option<Instant>,
-    /// Since when the client has taken nothing of many replies, and how many bytes it had taken then.
+    /// When the client stopped reading a large backlog of replies, and how many bytes had been written by then.
     stalled_since: Option<(Instant, u64)>,
 }
 
 impl Session {
-    /// A connection that has just been accepted. `connection` is the host's number for it, `peer` its address in words.
+    /// Creates the session of a newly accepted connection. `connection` is the host's id for it, and `peer` is its
+    /// address as text.
     pub fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
         Self {
             exchange: Exchange::new(endpoint, connection, peer, now),
@@ -68,15 +71,15 @@ impl Session {
         }
     }
 
-    /// Where the host reads to: a buffer with room. A large value gets one that holds just it, so that it is never
-    /// copied.
+    /// Returns the buffer into which the host reads, with free space reserved. A large value gets a buffer that holds
+    /// only that value, so that it is never copied.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         let is_oversized = self.input_allocated > 2 * READ_BUFFER_BYTES;
         if self.input.is_empty() && is_oversized && self.bytes_wanted < READ_BUFFER_BYTES {
             self.input = BytesMut::new();
         }
         let room = self.input.capacity() - self.input.len();
-        // A buffer that a large value nearly fills is not grown: that would move the value.
+        // Do not grow a buffer that a large value nearly fills: that would copy the value.
         if room < self.bytes_wanted || (room < READ_ROOM_MIN && self.input.len() < READ_BUFFER_BYTES) {
             self.input.reserve(self.bytes_wanted.max(READ_BUFFER_BYTES));
             self.input_allocated = self.input.capacity();
@@ -84,42 +87,44 @@ impl Session {
         &mut self.input
     }
 
-    /// Whether the host should read: not while a request waits for room, and not once the connection will close.
+    /// Returns whether the host should read. False while a request is blocked, and once the connection is closing.
     pub fn wants_input(&self) -> bool {
         !self.is_blocked && self.exchange.close == Close::No
     }
 
-    /// Whether a whole request waits: [`Self::advance`] may take it after an answer came or output was written.
+    /// Returns whether a complete request is blocked. [`Self::advance`] may accept it after a response arrives or
+    /// output is written.
     pub fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 
-    /// What to do with the connection.
+    /// Returns whether and when the host should close the connection.
     pub fn close(&self) -> Close {
         self.exchange.close
     }
 
-    /// Some of the output was written.
+    /// Tells the session that some output has been written.
     pub fn wrote(&mut self) {
         self.exchange.account();
     }
 
-    /// What is to be written.
+    /// Returns the output that is waiting to be written.
     pub fn output(&mut self) -> &mut Output {
         &mut self.exchange.output
     }
 
-    /// The calls that are at the node: for the host to name to it when the connection is lost.
+    /// Returns the sequence numbers of the in-flight calls, which the host must cancel at the node if the connection is
+    /// lost.
     pub fn waiting_calls(&self) -> Vec<u64> {
         self.exchange.waiting_calls()
     }
 
-    /// Takes every request that is whole and has room; appends what the node must do to `calls`.
+    /// Executes every complete request that the limits allow, and appends the resulting calls to `calls`.
     pub fn advance(&mut self, now: Now, calls: &mut Vec<SessionCall>) {
         if self.exchange.close != Close::No {
             return;
         }
-        // Both are lent to the request while it is carried out, which changes the rest of the session.
+        // Move both out of `self`: a request borrows them while its execution mutates the rest of the session.
         let mut input = mem::take(&mut self.input);
         let mut decoder = mem::take(&mut self.decoder);
         let mut turn = Turn { now, calls };
@@ -179,7 +184,7 @@ impl Session {
         }
         input.advance(taken);
         if self.exchange.close != Close::No {
-            // What follows will never be looked at.
+            // The remaining input will never be parsed.
             input = BytesMut::new();
             self.input_allocated = 0;
         }
@@ -190,29 +195,29 @@ impl Session {
         self.decoder = decoder;
     }
 
-    /// Brings the answer of a call; may append further calls. To be called once for each.
+    /// Completes a call with the node's response, and may append follow-up calls. Must be called once per call.
     pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
         self.exchange.complete(&mut Turn { now, calls }, sequence, response);
     }
 
-    /// Brings the answer of a call about keys.
+    /// Completes a call to the host with its result.
     pub fn listed(&mut self, sequence: u64, listed: Listed) {
         self.finish_listing(sequence, Ok(listed));
     }
 
-    /// Like [`Self::listed`], or answers with an error reply.
+    /// Like [`Self::listed`], but can also complete the call with an error reply.
     pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<Listed, String>) {
         self.exchange.listed(sequence, listed);
     }
 
-    /// Looks at the time: to be called every second or so. The connection may have to close.
+    /// Checks the timeouts, which may close the connection. Must be called about once per second.
     pub fn on_tick(&mut self, now: Instant) {
         if self.exchange.close != Close::No {
             return self.watch_last_answers(now);
         }
         let Exchange { output, client, .. } = &self.exchange;
         let limits = self.exchange.limits();
-        // Time for what has come already, at the slowest pace that counts as moving.
+        // Extend the timeout by the time that the bytes received so far would take at the minimum rate.
         let come = (self.input.len() + self.decoder.skipped()) as u64;
         let earned = Duration::from_micros(come * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
         let is_stuck = self.request_since.is_some_and(|since| now.since(since) > limits.patience + earned);
@@ -233,7 +238,7 @@ impl Session {
             CloseReason::Idle
         } else {
             if self.input.is_empty() && now.since(self.heard) > QUIET {
-                // A silent connection keeps no buffer.
+                // Free the buffer of an idle connection.
                 self.input = BytesMut::new();
                 self.input_allocated = 0;
             }
@@ -242,12 +247,12 @@ impl Session {
         self.exchange.close = match reason {
             CloseReason::OutputFull => Close::Now(reason),
             _ if self.owes_nothing() => Close::Now(reason),
-            // What was executed is answered first.
+            // First reply to the requests that were already executed.
             _ => Close::AfterOutput,
         };
     }
 
-    /// The connection waits for its last answers to be taken: as long as the client takes any.
+    /// Keeps a closing connection open for its last replies, as long as the client keeps reading them.
     fn watch_last_answers(&mut self, now: Instant) {
         let taken = self.exchange.output.written();
         self.stalled_since = match self.stalled_since {
@@ -259,7 +264,7 @@ impl Session {
         }
     }
 
-    /// Whether nothing of what was taken is left to answer or to write.
+    /// Returns whether every accepted request has been answered and all output has been written.
     pub fn owes_nothing(&self) -> bool {
         self.exchange.is_idle() && self.exchange.output.is_empty()
     }
@@ -276,13 +281,12 @@ impl Session {
         }
     }
 
-    /// The answer to a request that was passed over.
+    /// Replies to an oversized request that was skipped.
     fn refuse_long(&mut self) {
         self.exchange.client.begin_request();
         let bytes_max = self.exchange.limits().frame_bytes_max;
-        self.exchange.error(format_args!(
-            "ERR the request is too long, at most {bytes_max} bytes are taken here; nothing was executed"
-        ));
+        self.exchange
+            .error(format_args!("ERR the request exceeds the limit of {bytes_max} bytes; nothing was executed"));
     }
 
     fn refuse_stream(&mut self, malformed: Malformed) {
@@ -290,16 +294,16 @@ impl Session {
         self.exchange.close = Close::AfterOutput;
     }
 
-    /// Whether a request may be taken now.
+    /// Returns whether a request can be accepted now.
     fn has_room(&mut self, command: Option<&Command>, request: &Request<'_>) -> bool {
         let Some(command) = command else { return self.exchange.has_room(false) };
         match command.action {
-            // What changes the connection comes after all that came before.
+            // A command that changes the connection must wait for all earlier requests.
             Action::Connection(_) | Action::Greeting(_) => self.exchange.has_room(true),
             Action::Answer(_) => self.exchange.has_room(false),
             Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) => {
                 let Some(access) = command.access(request).filter(|_| command.takes(request.len())) else {
-                    // It will be answered with what is wrong with it.
+                    // The request is invalid and will only produce an error reply.
                     return self.exchange.has_room(false);
                 };
                 let keys = command.key_places(request.len()).map(|place| request.arg(place));

@@ -1,9 +1,10 @@
-//! `CTX` tokens: what a client has seen of a key, as text that it passes back without looking inside.
+//! `CTX` tokens: the causal context of a key, as authenticated opaque text that the client passes back.
 //!
-//! `q3`, then the context's bytes and 32 of a keyed hash over key and context, in hexadecimal. A forged context could say
-//! that writes were seen which do not exist yet, and have them dropped as replaced when they come. So a token is good for
-//! its key alone, and only for the members of one cluster, which share the secret of `cluster.secret_file`. Without one the
-//! cluster's name stands in for it: then a token guards against accidents, not against forgers.
+//! A token is `q3`, followed in hexadecimal by the encoded context and a 32-byte keyed hash (MAC) of the key and the
+//! context. A forged context could claim to have seen writes that do not exist yet, which would then be discarded as
+//! superseded when they arrive. A token is therefore valid only for its key, and only within one cluster, whose members
+//! share the secret in `cluster.secret_file`. Without a secret only the cluster name is used, which protects against
+//! accidents but not against forgery.
 
 use crate::secret::Secret;
 use quorate_core::types::version::{CausalContext, Version};
@@ -12,31 +13,32 @@ use std::fmt;
 const PREFIX: &[u8; 2] = b"q3";
 const SEAL_BYTES: usize = blake3::OUT_LEN;
 
-/// The text is no token that a reply carried for this key.
+/// The text is not a token that this cluster issued for this key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotAToken;
 
 impl fmt::Display for NotAToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CTX is not a token that a reply carried for this key; pass back what Q.GET META or Q.PUT returned")
+        f.write_str("CTX is not a valid token for this key; pass the token returned by Q.GET META or Q.PUT")
     }
 }
 impl std::error::Error for NotAToken {}
 
-/// The text names no earlier attempt of the write that it came with.
+/// The retry token does not belong to an earlier attempt of this write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotThisWrite;
 
 impl fmt::Display for NotThisWrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "VERSION is not what an indeterminate reply said of this very write; nothing was done: leave it out to write something new",
+            "VERSION does not match an indeterminate attempt of this exact write; nothing was written; omit VERSION \
+             to make a new write",
         )
     }
 }
 impl std::error::Error for NotThisWrite {}
 
-/// Makes and reads the tokens of one cluster.
+/// Encodes and verifies the tokens of one cluster.
 #[derive(Clone)]
 pub struct Tokens([u8; blake3::KEY_LEN]);
 
@@ -47,10 +49,11 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// Of the cluster of that name, whose members share a secret or have none.
+    /// Derives the token key from the cluster's name and its secret, if it has one.
     pub fn of(cluster: &str, secret: Option<&Secret>) -> Self {
         let mut material = Vec::from(secret.map_or(&[][..], Secret::bytes));
-        // The name comes last and the secret's length first, so that no two clusters are told apart by where they end.
+        // Put the secret's length between the secret and the name, so that moving the boundary between them changes the
+        // key.
         material.extend((material.len() as u64).to_le_bytes());
         material.extend(cluster.as_bytes());
         Self(blake3::derive_key("quorate 2026-12 seals of context tokens", &material))
@@ -62,21 +65,24 @@ impl Tokens {
         hasher.finalize()
     }
 
-    /// The token of what was seen of a key.
+    /// Encodes the causal context of `key` as a token.
     pub fn encode(&self, key: &[u8], context: &CausalContext) -> String {
         self.seal_bytes(key, context.to_bytes())
     }
 
-    /// What a token says of a key.
+    /// Verifies a token and returns its causal context.
     ///
     /// # Errors
-    /// [`NotAToken`] unless [`Self::encode`] made the text for this key.
+    /// Returns [`NotAToken`] unless [`Self::encode`] produced the text for this key.
     pub fn decode(&self, key: &[u8], text: &[u8]) -> Result<CausalContext, NotAToken> {
         CausalContext::from_bytes(&self.open_bytes(key, text)?).map_err(|_| NotAToken)
     }
 
-    /// The name of a write of which nobody knows whether it was done: its version, and 16 digits of a keyed hash over key, version
-    /// and what was written. Two contents under one version would never become the same everywhere.
+    /// Returns the retry token for a write with an indeterminate outcome: its version, and 16 hex digits of a keyed
+    /// hash of key, version and value.
+    ///
+    /// The hash binds the version to the value, because replicas that hold different values under one version would
+    /// never converge.
     pub fn name_write(&self, key: &[u8], version: Version, value: Option<&[u8]>) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         let text = version.to_string();
@@ -84,22 +90,26 @@ impl Tokens {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }
         hasher.update(&[u8::from(value.is_some())]).update(value.unwrap_or_default());
-        let (seal, _) =
-            hasher.finalize().as_bytes().split_first_chunk().map(|(seal, rest)| (*seal, rest)).expect("32 bytes");
+        let (seal, _) = hasher
+            .finalize()
+            .as_bytes()
+            .split_first_chunk()
+            .map(|(seal, rest)| (*seal, rest))
+            .expect("a hash has 32 bytes");
         format!("{text}.{:016x}", u64::from_be_bytes(seal))
     }
 
-    /// The version of such a name, for a write that is tried again.
+    /// Verifies a retry token and returns its version.
     ///
     /// # Errors
-    /// [`NotThisWrite`] for the name of any other write, or none.
+    /// Returns [`NotThisWrite`] if the token is malformed or belongs to a different write.
     pub fn write_named(&self, key: &[u8], name: &[u8], value: Option<&[u8]>) -> Result<Version, NotThisWrite> {
         let text = std::str::from_utf8(name).map_err(|_| NotThisWrite)?;
         let version = text.rsplit_once('.').and_then(|(version, _)| version.parse().ok()).ok_or(NotThisWrite)?;
         if self.name_write(key, version, value) == text { Ok(version) } else { Err(NotThisWrite) }
     }
 
-    /// Bytes as a text that nobody else can make.
+    /// Appends a MAC to `bytes` and encodes the result as a token.
     pub(super) fn seal_bytes(&self, key: &[u8], mut bytes: Vec<u8>) -> String {
         bytes.extend(*self.seal(key, &bytes).as_bytes());
         let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -107,14 +117,14 @@ impl Tokens {
         std::str::from_utf8(PREFIX).expect("the prefix is ASCII").chars().chain(hex).collect()
     }
 
-    /// The bytes of such a text.
+    /// Verifies the MAC of a token and returns its payload.
     pub(super) fn open_bytes(&self, key: &[u8], text: &[u8]) -> Result<Vec<u8>, NotAToken> {
         let hex = text.strip_prefix(PREFIX).ok_or(NotAToken)?;
         let (pairs, []) = hex.as_chunks::<2>() else { return Err(NotAToken) };
         let mut bytes: Vec<u8> =
             pairs.iter().map(|[high, low]| Ok(digit(*high)? << 4 | digit(*low)?)).collect::<Result<_, _>>()?;
         let (sealed, seal) = bytes.split_last_chunk::<SEAL_BYTES>().ok_or(NotAToken)?;
-        // Two hashes are compared in a time that tells nothing of where they differ.
+        // `blake3::Hash` compares in constant time.
         if blake3::Hash::from_bytes(*seal) != self.seal(key, sealed) {
             return Err(NotAToken);
         }
@@ -180,7 +190,7 @@ mod tests {
         }
         assert_eq!(tokens().decode(b"apple", "é".repeat(token.len() / 2).as_bytes()), Err(NotAToken));
         assert_eq!(tokens().decode(b"apple", &token.to_ascii_uppercase()), Err(NotAToken));
-        assert_eq!(tokens().decode(b"pear", &token), Err(NotAToken), "of another key");
+        assert_eq!(tokens().decode(b"pear", &token), Err(NotAToken), "a token is valid only for its own key");
         for (cluster, secret) in [("fruit", None), ("fruit", Some("hunter3")), ("veg", Some("hunter2"))] {
             let others = Tokens::of(cluster, secret.map(Secret::new).as_ref());
             assert_eq!(others.decode(b"apple", &token), Err(NotAToken), "{cluster} {secret:?}");

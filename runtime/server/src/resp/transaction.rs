@@ -1,16 +1,17 @@
-//! Transactions, which this build does not have: one that is refused is refused as a whole.
+//! Rejection of transactions, which are not supported: everything from `MULTI` to `EXEC` is rejected as a whole.
 //!
-//! Client libraries send `MULTI`, the commands and `EXEC` in one go, without waiting. Were `MULTI` alone refused, the
-//! commands behind it would be carried out one by one, and the caller, who sees an error, would believe that nothing was.
+//! Client libraries pipeline `MULTI`, the commands and `EXEC` without waiting for replies. If only `MULTI` were
+//! rejected, the following commands would execute one by one, while the caller would see an error and assume that none
+//! had.
 //!
-//! State: one flag of the connection, from the refused `MULTI` to its `EXEC` or `DISCARD`.
+//! State: one flag per connection, set from the rejected `MULTI` until its `EXEC` or `DISCARD`.
 
 use super::exchange::Exchange;
 
-const REFUSED: &str = "there are no transactions in this build, so nothing up to EXEC is done. Send the commands without \
-     MULTI, each stands alone (redis-py: pipeline(transaction=False); ioredis: pipeline())";
+const REFUSED: &str = "there are no transactions, so no command up to EXEC is executed. Send the commands without MULTI; each \
+     executes independently (redis-py: pipeline(transaction=False); ioredis: pipeline())";
 
-/// Deals with a request that begins, ends or stands in a transaction. False when it is none of these.
+/// Handles a request that starts, ends or is part of a transaction. Returns false for any other request.
 pub(super) fn refuse(exchange: &mut Exchange, name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
     match (&name[..], exchange.client.is_in_refused_transaction) {
@@ -19,7 +20,7 @@ pub(super) fn refuse(exchange: &mut Exchange, name: &[u8]) -> bool {
             exchange.error(format_args!("ERR 'multi' is not supported: {REFUSED}"));
         }
         (_, false) => return false,
-        // They end the connection, or make it as new.
+        // These close or reset the connection, so let them through.
         (b"quit" | b"reset", true) => return false,
         (b"exec", true) => {
             exchange.client.is_in_refused_transaction = false;
@@ -29,7 +30,7 @@ pub(super) fn refuse(exchange: &mut Exchange, name: &[u8]) -> bool {
             exchange.client.is_in_refused_transaction = false;
             exchange.reply(|writer| writer.ok());
         }
-        (_, true) => exchange.error("ERR not done: it stands behind a MULTI that was refused"),
+        (_, true) => exchange.error("ERR not executed: this command follows a rejected MULTI"),
     }
     true
 }

@@ -1,20 +1,21 @@
-//! What Redis has and this build does not, and what to use instead: a client that depends on it should learn so from its
-//! first error.
+//! Unsupported Redis commands and their alternatives, so that a client that depends on one learns why from its first
+//! error.
 
-/// What to do instead of a Redis command that this build does not have.
+/// Returns the explanation and alternative for a Redis command that is not supported.
 pub(super) fn instead_of(name: &[u8]) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let groups: [(&[&str], &str); 11] = [
         (
             &["getex", "incrbyfloat", "setrange", "msetnx", "setbit", "rename", "renamenx", "copy"],
-            "chains have INCRBY, APPEND, SETNX, GETSET, GETDEL and Q.CAS; read with GET, and write with Q.CAS what follows",
+            "chain keyspaces support INCRBY, APPEND, SETNX, GETSET, GETDEL and Q.CAS; otherwise read with GET and \
+             write the result with Q.CAS",
         ),
-        (&["expiretime", "pexpiretime"], "nodes tell spans; ask PTTL, and add it to TIME"),
-        (&["touch"], "nothing is evicted for not being used; ask EXISTS"),
-        (&["keys", "randomkey"], "SCAN tells the keys, some at a time"),
+        (&["expiretime", "pexpiretime"], "nodes report only the remaining TTL; add the result of PTTL to TIME"),
+        (&["touch"], "keys are never evicted; use EXISTS"),
+        (&["keys", "randomkey"], "use SCAN to list keys a page at a time"),
         (
             &["dump", "restore", "migrate", "object"],
-            "values are read and written with GET and SET; a member's data move by themselves",
+            "read and write values with GET and SET; data moves between members automatically",
         ),
         (
             &[
@@ -31,7 +32,7 @@ pub(super) fn instead_of(name: &[u8]) -> Option<&'static str> {
                 "fcall_ro",
                 "function",
             ],
-            "there are no transactions over keys; each command stands alone",
+            "there are no transactions or scripts; each command executes independently",
         ),
         (
             &[
@@ -46,19 +47,19 @@ pub(super) fn instead_of(name: &[u8]) -> Option<&'static str> {
                 "pubsub",
                 "monitor",
             ],
-            "there is no publish and subscribe",
+            "there is no publish/subscribe",
         ),
         (
             &["flushall", "flushdb", "swapdb", "move"],
-            "a whole store is not emptied by one command; stop the nodes and remove their data directories",
+            "no command empties the whole store; stop the nodes and remove their data directories",
         ),
         (
             &["wait", "waitaof", "save", "bgsave", "bgrewriteaof", "lastsave"],
-            "every write says itself how many copies are durable before it is answered; see Q.PUT LEVEL",
+            "each write specifies how many replicas must store it durably before the reply; see Q.PUT LEVEL",
         ),
         (
             &["replicaof", "slaveof", "failover", "psync", "sync", "replconf", "shutdown"],
-            "a node is led by its configuration and by signals; see 'quorate serve'",
+            "a node is controlled by its configuration and by signals; see 'quorate serve'",
         ),
         (
             &[
@@ -66,7 +67,7 @@ pub(super) fn instead_of(name: &[u8]) -> Option<&'static str> {
                 "hget", "hgetall", "hdel", "hmset", "hmget", "hincrby", "zadd", "zrange", "zrem", "xadd", "xread",
                 "pfadd", "geoadd", "spop", "zpopmin",
             ],
-            "values are strings; keep a structure as one encoded value",
+            "only string values are supported; encode the structure as a single value",
         ),
     ];
     groups.iter().find(|(names, _)| names.iter().any(|known| known.as_bytes() == name)).map(|(_, hint)| *hint)

@@ -8,20 +8,23 @@ use quorate_core::types::id::{EntryId, Incarnation, NodeId};
 use super::Cluster;
 use crate::join_request::Applicant;
 
-/// A node that has no place asks for one every eight seconds at least; one that was not heard for so long asks no more.
+/// Time after which a join request expires. A node that is waiting for admission repeats its request at least every
+/// eight seconds.
 const ASKS_FOR: Duration = Duration::from_secs(20);
 
-/// Somebody who asks for a place in the cluster.
+/// A pending request to join or rejoin the cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Asking {
     incarnation: Incarnation,
-    /// What it says of itself; nothing where it calls as the member whose place it wants.
+    /// The announced addresses and failure domains. `None` if the node connects under the identity of the member it
+    /// replaces.
     card: Option<Applicant>,
     heard: Instant,
 }
 
 impl Cluster {
-    /// A node asks for a place in the cluster, and says this of itself. True if that is news.
+    /// Records a join or rejoin request, with `request` in the text encoding of `JoinRequest`. Returns `true` if no
+    /// request was recorded for this incarnation.
     pub fn asks_in(&self, node: NodeId, incarnation: Incarnation, card: &str) -> bool {
         let asking = Asking { incarnation, card: Applicant::read(card), heard: Instant::now() };
         let before = self.asking.borrow_mut().insert(node, asking);
@@ -32,12 +35,13 @@ impl Cluster {
         is_news
     }
 
-    /// The connection to a node is gone: whoever comes under its number next may be another, and has to ask itself.
+    /// Discards a node's join request when its connection closes. The next connection with the same ID may come from a
+    /// different node, which must send its own request.
     pub fn asks_no_more(&self, node: NodeId) {
         self.asking.borrow_mut().remove(&node);
     }
 
-    /// Whoever asks for a place now, and does not have it.
+    /// Returns a node's join request, unless it has expired or that incarnation is already admitted.
     pub(super) fn asks_for_place(&self, node: NodeId) -> Option<Asking> {
         let asking = self.asking.borrow().get(&node)?.clone();
         let view = self.view();
@@ -45,15 +49,15 @@ impl Cluster {
         (!has_it && asking.heard.elapsed() < ASKS_FOR).then_some(asking)
     }
 
-    /// Those of whom asks for a place that nobody ever had.
+    /// Returns the pending join requests of nodes that are not members.
     pub(super) fn newcomers(&self) -> Vec<Applicant> {
         let asking: Vec<NodeId> = self.asking.borrow().keys().copied().collect();
         let new = asking.into_iter().filter(|&node| self.view().index_of(node).is_none());
         new.filter_map(|node| self.asks_for_place(node)?.card).collect()
     }
 
-    /// The change that lets somebody of that name in: a new member, or one that lost its data and asks for its place. `None`
-    /// while nobody of that name asks.
+    /// Returns the configuration change that admits the node called `name`: a new member, or a member that lost its
+    /// data and asks to rejoin. Returns `None` if no such node has a pending request.
     pub fn admitting(&self, name: &str) -> Option<Change> {
         let asking: Vec<NodeId> = self.asking.borrow().keys().copied().collect();
         asking.into_iter().find_map(|node| {
@@ -64,11 +68,11 @@ impl Cluster {
             if called.is_none_or(|called| called != name) {
                 return None;
             }
-            // A newcomer that was offered the same id as a member that joined before it is not that member.
+            // A new node that was offered the same ID as a member that joined before it is not that member.
             if !view.founding().names(node) && card.as_ref().is_some_and(|card| card.name != name) {
                 return None;
             }
-            // It may have come back on another machine.
+            // A rejoining member may have moved to another machine.
             let address = match (&card, known) {
                 (Some(card), Some(known)) if card.peer == known.peer => None,
                 (card, _) => card.as_ref().map(Applicant::address),
@@ -80,8 +84,10 @@ impl Cluster {
         })
     }
 
-    /// What this node's operator wants who has lost too much: that it decides alone, or that copies count which can never be proven
-    /// whole. `None` where nothing of the kind is needed.
+    /// Returns the configuration change for disaster recovery, or `None` if none is needed.
+    ///
+    /// With `accept_data_loss`, the change marks replicas as in sync even though they can never be proven complete.
+    /// Otherwise it makes this node the only voter.
     pub fn recovering(&self, copies: bool) -> Option<Change> {
         let view = self.view();
         match copies {
@@ -90,14 +96,16 @@ impl Cluster {
         }
     }
 
-    /// The change by which a member leaves; why not, if it cannot. `is_lost`: it will not come back, and nobody waits for it.
+    /// Returns the configuration change that removes the member called `name`, or the reason why it cannot be removed.
+    /// `is_lost` means that the member will never return, so the cluster does not wait for it.
     pub fn removing(&self, name: &str, is_lost: bool) -> Result<Change, String> {
         let view = self.view();
         let member = view.members.iter().find(|member| member.name == name);
-        let Some(node) = member.map(|member| member.id) else { return Err(format!("no member is called '{name}'")) };
+        let Some(node) = member.map(|member| member.id) else { return Err(format!("no member is named '{name}'")) };
         if is_lost && self.is_reachable(node) && !view.is_lost(node) {
             return Err(format!(
-                "{name} is running, so it is not lost; nothing was changed. Remove it without LOST, or stop it first"
+                "{name} is still running and cannot be removed as lost; nothing was changed. Remove it without \
+                 LOST, or stop it first"
             ));
         }
         let change = Change::Leave { node, is_lost };

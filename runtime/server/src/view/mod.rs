@@ -1,8 +1,8 @@
-//! The cluster as its clients see it: what every front door of a node shares, whatever protocol it speaks.
+//! The client-facing view of the cluster, shared by all of a node's endpoints regardless of protocol.
 //!
-//! A departures board. The host keeps it up to date ([`Cluster::set_members`], [`Cluster::set_reachable`],
-//! [`Cluster::set_peers`], [`Cluster::set_figures`]); whoever talks to clients reads from it: where keys live, which members can be reached, how
-//! this node fares. It lives on the node's thread, in an `Rc`. Nothing here knows a protocol or decides anything.
+//! The host keeps it up to date through [`Cluster::set_members`], [`Cluster::set_state`], [`Cluster::set_peers`] and
+//! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
+//! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
 mod member_changes;
 mod node_state;
@@ -25,43 +25,43 @@ use crate::observe::metrics::Metrics;
 use crate::peer::{PeerFigures, PeerState};
 use member_changes::Asking;
 
-/// What only the host knows of this node, and clients may ask for.
+/// Node statistics that only the host knows and that clients can query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// How many keys with a value this node holds.
+    /// The number of keys with a value on this node.
     pub keys: u64,
-    /// How long the process has run, in seconds.
+    /// Process uptime, in seconds.
     pub uptime_seconds: u64,
-    /// Whether the node counts: all its peers know it.
+    /// Whether the node is serving: all of its peers have recognized it.
     pub is_ready: bool,
 }
 
-/// See the module's page.
+/// The current cluster view, peer reachability and node state, shared by a node's endpoints.
 #[derive(Debug)]
 pub struct Cluster {
     view: RefCell<ClusterView>,
-    /// Members other than this node that cannot be reached.
+    /// The other members that are currently unreachable.
     unreachable: RefCell<BTreeSet<NodeId>>,
-    /// The way to each of them, as last told.
+    /// The last reported connection stats for each other member.
     ways: RefCell<BTreeMap<NodeId, PeerFigures>>,
-    /// Whom the founding waits for.
+    /// The members that bootstrap is still waiting for.
     awaited: RefCell<Vec<NodeId>>,
-    /// Who asks for a place in the cluster.
+    /// Pending join and rejoin requests.
     asking: RefCell<BTreeMap<NodeId, Asking>>,
-    /// What this node may do.
+    /// This node's membership state, which determines whether it may serve requests.
     standing: watch::Sender<Standing>,
-    /// Its operator wants it to begin a new life.
+    /// Signals that the operator has asked this node to rejoin as a new incarnation.
     rejoins: Notify,
     partitions: Cell<PartitionHealth>,
     figures: Cell<Figures>,
-    /// The view as threads beside the node's see it.
+    /// Publishes the view to other threads.
     shown: watch::Sender<Arc<ClusterView>>,
-    /// Where all that happens here is counted.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
 }
 
 impl Cluster {
-    /// A cluster where every member is taken to be reachable until the host says otherwise.
+    /// Creates the shared state. Every member is assumed reachable until the host reports otherwise.
     pub fn new(view: ClusterView, metrics: Arc<Metrics>) -> Self {
         metrics.name_keyspaces(view.founding().keyspaces());
         let cluster = Self {
@@ -81,23 +81,23 @@ impl Cluster {
         cluster
     }
 
-    /// Members and placement as they are now. Not to be kept across turns.
+    /// Returns the current members and placement. Do not hold the borrow across event loop iterations.
     pub fn view(&self) -> Ref<'_, ClusterView> {
         self.view.borrow()
     }
 
-    /// Whether a key may have several values.
+    /// Returns whether `key` is in a keyspace that keeps siblings.
     pub fn has_siblings(&self, key: &Key) -> bool {
         let view = self.view();
         view.keyspace(key.bytes()).is_some_and(|(_, keyspace)| keyspace.rules().versions == Versions::Home)
     }
 
-    /// The same for other threads, as it changes.
+    /// Returns a receiver through which other threads can follow the view.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.shown.subscribe()
     }
 
-    /// These are the members from now on, and where they are reached. Whoever was not here before counts as unreachable.
+    /// Replaces the members and their addresses. New members start as unreachable.
     pub fn set_members(&self, members: Vec<MemberView>) {
         let mut view = self.view.borrow_mut();
         let before: BTreeSet<NodeId> = view.members.iter().map(|member| member.id).collect();
@@ -112,14 +112,14 @@ impl Cluster {
         self.count_reachable();
     }
 
-    /// The cluster is this from now on.
+    /// Replaces the cluster state.
     pub fn set_state(&self, state: ClusterState) {
         self.view.borrow_mut().state = state;
         self.shown.send_replace(Arc::new(self.view().clone()));
         self.count_reachable();
     }
 
-    /// Whether a member can be reached, and answers for its copies.
+    /// Returns whether a member is reachable and serving its replicas.
     pub fn is_reachable(&self, member: NodeId) -> bool {
         let view = self.view();
         if member == view.members[view.me].id {
@@ -129,8 +129,10 @@ impl Cluster {
         }
     }
 
-    /// The ways to all other members are these now: each second, and whenever one of them comes or goes. What is said of
-    /// this node itself or of somebody who is no member is passed over.
+    /// Replaces the connection stats of all other members.
+    ///
+    /// The host calls this every second and whenever a peer connects or disconnects. Entries for this node and for
+    /// non-members are ignored.
     pub fn set_peers(&self, ways: impl Iterator<Item = (NodeId, PeerFigures)>) {
         let others: BTreeSet<NodeId> = {
             let view = self.view.borrow();
@@ -149,7 +151,7 @@ impl Cluster {
         if has_changed { self.count_reachable() } else { self.publish() }
     }
 
-    /// The founding of the cluster waits for these members.
+    /// Sets the members that bootstrap is still waiting for.
     pub fn set_awaited(&self, awaited: Vec<NodeId>) {
         if *self.awaited.borrow() != awaited {
             self.awaited.replace(awaited);
@@ -157,7 +159,7 @@ impl Cluster {
         }
     }
 
-    /// Reckons anew what follows from who can be reached.
+    /// Recomputes the member counts and partition health after a change in reachability.
     fn count_reachable(&self) {
         {
             let view = self.view();
@@ -168,7 +170,7 @@ impl Cluster {
         self.publish();
     }
 
-    /// Lets every door know how the cluster fares.
+    /// Publishes the current health report to all endpoints.
     fn publish(&self) {
         let (view, ways) = (self.view.borrow(), self.ways.borrow());
         let way = |id: NodeId| {
@@ -197,29 +199,29 @@ impl Cluster {
         });
     }
 
-    /// Replaces the figures.
+    /// Replaces the node statistics.
     pub fn set_figures(&self, figures: Figures) {
         self.figures.set(figures);
     }
 
-    /// Replaces the number of keys alone: whoever asks for it after a write must find it counted.
+    /// Updates only the key count, so that a client that queries it after a write sees the write counted.
     pub fn set_keys(&self, keys: u64) {
         self.figures.set(Figures { keys, ..self.figures.get() });
     }
 
-    /// The figures as last set.
+    /// Returns the most recent node statistics.
     pub fn figures(&self) -> Figures {
         self.figures.get()
     }
 }
 
-/// What is wrong with this node's clock, as a person says it.
+/// Describes why this node's clock is not trusted, for use in messages.
 pub(crate) fn clock_doubt(ahead_micros: Option<i64>) -> String {
     match ahead_micros {
         Some(ahead) => {
             let (seconds, where_to) =
                 (ahead.unsigned_abs() as f64 / 1e6, if ahead < 0 { "behind" } else { "ahead of" });
-            format!("this node's clock is {seconds:.3} s {where_to} most others")
+            format!("this node's clock is {seconds:.3} s {where_to} most other members")
         }
         None => "no majority has confirmed this node's clock".to_owned(),
     }

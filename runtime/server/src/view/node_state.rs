@@ -1,10 +1,12 @@
-//! How this node itself stands in the cluster.
+//! This node's own membership status (`Standing`), and rejoining after it has been fenced.
 //!
-//! Only a node knows that it stays out for good: one peer's refusal is enough, the others need not have heard of it, and whoever
-//! has refused somebody cannot tell an old copy from a twin beside the sound member, or from a late word of an earlier boot. So no
-//! peer draws conclusions from a refusal. The refused node hangs up, and is away for all of them like one that does not run.
+//! Only the node itself knows that it is permanently fenced. One peer's refusal is enough, and the other peers may
+//! never learn of it. The refusing peer cannot distinguish a node restored from an old disk image from a duplicate
+//! running next to the healthy member, or from a delayed message of an earlier boot. Peers therefore draw no
+//! conclusions from a refusal: the refused node closes its connections and looks like a stopped node to all of them.
 //!
-//! From there one way leads back, and only on an operator's word: to give up that life, and to ask for the place with a new one.
+//! The only way back requires an operator's command: the node abandons its incarnation and asks to be admitted with a
+//! new one.
 
 use quorate_core::Standing;
 use quorate_core::io::effect::BlankReason;
@@ -12,7 +14,7 @@ use quorate_core::io::effect::BlankReason;
 use super::Cluster;
 
 impl Cluster {
-    /// This node stands so from now on.
+    /// Updates this node's membership status.
     pub fn set_standing(&self, standing: Standing) {
         if self.standing.send_replace(standing) != standing {
             self.count_reachable();
@@ -23,37 +25,41 @@ impl Cluster {
         *self.standing.borrow()
     }
 
-    /// Resolves once this node is refused.
+    /// Resolves once this node has been refused.
     pub async fn until_refused(&self) {
         let mut standing = self.standing.subscribe();
-        standing.wait_for(|standing| is_refused(*standing)).await.expect("the sender is ours");
+        standing.wait_for(|standing| is_refused(*standing)).await.expect("`self` owns the sender");
     }
 
-    /// Has this node begin a new life, if it is called so and is refused; why not, otherwise.
+    /// Tells this node to rejoin with a new incarnation. Returns an error message unless the node is named `name` and
+    /// has been refused.
     pub fn rejoin(&self, name: &str) -> Result<(), String> {
         let view = self.view();
         let own = &view.members[view.me].name;
         if own != name {
-            return Err(format!("this node is called '{own}'"));
+            return Err(format!("wrong node: this node is named '{own}'"));
         }
         if !self.is_refused() {
-            return Err(format!("nobody refuses {own}: it keeps its data"));
+            return Err(format!(
+                "{own} has not been refused by the cluster and does not need to rejoin; its data was kept"
+            ));
         }
         self.rejoins.notify_one();
         Ok(())
     }
 
-    /// Resolves once this node is to begin a new life.
+    /// Resolves once an operator has told this node to rejoin.
     pub async fn until_told_to_rejoin(&self) {
         self.rejoins.notified().await;
     }
 
-    /// Whether this node is a member that will never count on the data that it has.
+    /// Returns whether this node can never serve with its current data: it has no identity, or a peer refused it.
     pub(super) fn is_refused(&self) -> bool {
         is_refused(*self.standing.borrow())
     }
 
-    /// Whether this node answers for none of its copies until somebody does something about it.
+    /// Returns whether this node is fenced or awaiting admission, and so serves none of its replicas until an operator
+    /// acts.
     pub(super) fn stays_out(&self) -> bool {
         matches!(*self.standing.borrow(), Standing::Joining | Standing::Blank(_))
     }

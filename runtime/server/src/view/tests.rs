@@ -51,7 +51,7 @@ fn members_come_and_go_and_who_is_new_has_not_been_reached_yet() {
     assert_eq!(cluster.view().members()[3].port, 7009);
     cluster.set_members([1, 2, 3].map(member).to_vec());
     tell(&cluster, &[(2, PeerState::Up), (3, PeerState::Down), (9, PeerState::Down)]);
-    assert_eq!(counted(&cluster).0, "quorate_cluster_members{state=\"down\"} 1", "a stranger is not counted");
+    assert_eq!(counted(&cluster).0, "quorate_cluster_members{state=\"down\"} 1", "an unknown peer is not counted");
     assert_eq!(counted(&cluster).1, "quorate_cluster_failures_tolerated 0");
 }
 

@@ -10,28 +10,30 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::observe::health::PartitionHealth;
 use crate::peer::Invitation;
 
-/// One member as clients are told of it.
+/// A member's name and addresses, as announced to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberView {
-    /// Its number.
+    /// The member's node ID.
     pub id: NodeId,
-    /// Its name, as the configuration gives it.
+    /// The member's name from the configuration.
     pub name: String,
-    /// Host of its client address: what `CLUSTER SLOTS` announces.
+    /// Host of the client address, as announced by `CLUSTER SLOTS`.
     pub host: String,
-    /// Port of its client address.
+    /// Port of the client address.
     pub port: u16,
-    /// Where other members reach it, as `host:port`.
+    /// The address for connections from other members, as `host:port`.
     pub peer: String,
-    /// Port of its peer address: the "bus port" of `CLUSTER NODES`.
+    /// Port of the peer address, reported as the "bus port" in `CLUSTER NODES`.
     pub peer_port: u16,
-    /// Where its health can be asked for, as `host:port`; empty where nobody has said.
+    /// The address of the admin endpoint, as `host:port`. Empty if unknown.
     pub admin: String,
 }
 
 impl MemberView {
-    /// A member as a change of the cluster names it: `NAME PEER CLIENT ADMIN`, addresses as `host:port`, the last one `-` where it is
-    /// not known, or missing. `None` when that is not how the address reads.
+    /// Parses the address string stored in a configuration change: `NAME PEER CLIENT ADMIN`.
+    ///
+    /// Each address is `host:port`. `ADMIN` may be omitted, or `-` if unknown. Returns `None` if the string is
+    /// malformed.
     pub fn from_address(id: NodeId, address: &str) -> Option<Self> {
         let mut words = address.split(' ');
         let (name, peer, client) = (words.next()?, words.next()?, words.next()?);
@@ -52,34 +54,34 @@ impl MemberView {
         })
     }
 
-    /// The same, as it stands in a change.
+    /// Formats the address string stored in a configuration change; the inverse of [`Self::from_address`].
     pub fn address(&self) -> String {
         let Self { name, host, port, peer, admin, .. } = self;
         format!("{name} {peer} {host}:{port} {}", if admin.is_empty() { "-" } else { admin })
     }
 }
 
-/// Where a key lives.
+/// The placement of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyPlace<'a> {
-    /// What is promised of it.
+    /// The key's keyspace, which determines its consistency guarantees.
     pub keyspace: &'a Keyspace,
-    /// Its slot, as cluster-aware clients reckon.
+    /// The key's Redis Cluster hash slot.
     pub slot: u16,
-    /// Its partition.
+    /// The key's partition.
     pub partition: PartitionId,
-    /// The change of the cluster that gave the partition these homes.
+    /// The epoch of the configuration change that assigned this replica set.
     pub epoch: Epoch,
-    /// Who keeps it, whoever is asked first first.
+    /// The key's replicas, in preference order.
     pub homes: Vec<NodeId>,
-    /// Who may stand in for them.
+    /// The fallback replicas for a sloppy quorum. Empty if the keyspace uses strict quorums.
     pub stand_ins: Vec<NodeId>,
-    /// Where they are a chain, who of them is where in it.
+    /// The members' positions in the chain, if the keyspace uses chain replication.
     pub chain: Option<ChainMembers>,
 }
 
 impl KeyPlace<'_> {
-    /// What a home does in a chain: `head`, `serves`, `joins` or `out`.
+    /// Returns a replica's role in the chain (`head`, `serves`, `joins` or `out`), or `None` if the key has no chain.
     pub fn role(&self, home: NodeId) -> Option<&'static str> {
         let chain = self.chain.as_ref()?;
         Some(match chain.serving.iter().position(|member| *member == home) {
@@ -91,7 +93,7 @@ impl KeyPlace<'_> {
     }
 }
 
-/// Members and placement of one moment.
+/// A snapshot of the cluster's members and placement.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     pub(super) me: usize,
@@ -102,40 +104,41 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// The view of member `me` of a cluster as it was founded. `members`, in any order, holds everybody whose address is known.
+    /// Creates the view of member `me` for a newly bootstrapped cluster. `members` lists, in any order, every member
+    /// whose address is known.
     ///
     /// # Panics
-    /// When this node is missing, or somebody stands there twice.
+    /// If `me` is not in `members`, or a member is listed twice.
     pub fn new(name: String, me: NodeId, founding: Founding, members: Vec<MemberView>) -> Self {
         Self::of(name, me, ClusterState::founded(founding), members)
     }
 
     pub(super) fn of(name: String, me: NodeId, state: ClusterState, mut members: Vec<MemberView>) -> Self {
         members.sort_by_key(|member| member.id);
-        assert!(members.windows(2).all(|pair| pair[0].id < pair[1].id), "a member stands here once");
+        assert!(members.windows(2).all(|pair| pair[0].id < pair[1].id), "member IDs must be unique");
         let me = members.iter().position(|member| member.id == me).expect("this node is a member");
         let hex_ids = members.iter().map(|member| hex_id(&name, &member.name)).collect();
         Self { me, name, state, members, hex_ids }
     }
 
-    /// The cluster's name.
+    /// Returns the cluster's name.
     pub fn name(&self) -> &str {
         &self.name
     }
-    /// The founding record.
+    /// Returns the bootstrap configuration.
     pub fn founding(&self) -> &Founding {
         self.state.founding()
     }
-    /// The keyspace that takes a key, and its number in the founding record.
+    /// Returns the keyspace of `key` and its index in the bootstrap configuration.
     pub fn keyspace(&self, key: &[u8]) -> Option<(usize, &Keyspace)> {
         let number = self.founding().keyspace_number(key)?;
         Some((number, &self.founding().keyspaces()[number]))
     }
-    /// The keyspaces in one line: `"" lww n=3 r=2 w=2, "lin:" register n=3`.
+    /// Describes all keyspaces on one line, for example `"" lww n=3 r=2 w=2, "lin:" register n=3`.
     pub fn keyspaces(&self) -> String {
         self.founding().keyspaces().iter().map(Self::told).collect::<Vec<_>>().join(", ")
     }
-    /// A keyspace in a few words.
+    /// Returns a short description of a keyspace.
     pub fn told(keyspace: &Keyspace) -> String {
         let Keyspace { prefix, n, r, w, sloppy, regions, level, .. } = keyspace;
         let Rules { name, levels, .. } = keyspace.rules();
@@ -148,7 +151,7 @@ impl ClusterView {
         let sloppy = if *sloppy { " sloppy" } else { "" };
         format!("\"{}\" {name} n={n}{within}{counts}{sloppy}", prefix.escape_ascii())
     }
-    /// Where a key lives; `None` when no keyspace takes it.
+    /// Returns the placement of `key`, or `None` if no keyspace matches it.
     pub fn place(&self, key: &Key) -> Option<KeyPlace<'_>> {
         let Place { keyspace, group, partition } = self.state.place(key)?;
         let replicas = self.state.replicas(group, partition);
@@ -163,45 +166,46 @@ impl ClusterView {
             chain: (keyspace.rules().versions == Versions::Head).then(|| replicas.chain()),
         })
     }
-    /// The member of that number, if its address is known here.
+    /// Returns the member with this ID, if its address is known.
     pub fn member(&self, node: NodeId) -> Option<&MemberView> {
         self.index_of(node).map(|at| &self.members[at])
     }
-    /// The region of a member.
+    /// Returns a member's region.
     pub fn region_of(&self, node: NodeId) -> &str {
         self.state.region(node).unwrap_or_default()
     }
-    /// Whether a member votes on changes of the cluster.
+    /// Returns whether a member is a Raft voter.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.state.as_voter(node).is_some_and(|voter| self.state.voters().contains(&voter))
     }
-    /// Partitions whose copy on this node does not count, since it is not whole yet.
+    /// Returns the number of partitions whose replica on this node is not in sync yet and so does not count toward
+    /// quorums.
     pub fn refilling(&self) -> usize {
         let (state, me) = (&self.state, self.members[self.me].id);
         state.places().filter(|&(group, partition)| state.replicas(group, partition).is_filled_later(me)).count()
     }
-    /// All members, in order of their numbers.
+    /// Returns all members, sorted by ID.
     pub fn members(&self) -> &[MemberView] {
         &self.members
     }
-    /// The name of a member; its number where the configuration has none.
+    /// Returns a member's name, or its ID if the name is unknown.
     pub fn name_of(&self, node: NodeId) -> String {
         let member = self.members.iter().find(|member| member.id == node);
         member.map_or_else(|| node.to_string(), |member| member.name.clone())
     }
-    /// Whether a node is a member, or was one.
+    /// Returns whether a node is a current or former member.
     pub fn has_known(&self, node: NodeId) -> bool {
         self.founding().names(node) || self.state.member_row(node).is_some()
     }
-    /// Whether a member is to leave.
+    /// Returns whether a member is leaving the cluster.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.state.is_leaving(node)
     }
-    /// Whether a member is being removed as lost.
+    /// Returns whether a member is being removed as permanently lost.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.state.is_lost(node)
     }
-    /// What somebody is told who knows one address and wants to know the cluster.
+    /// Returns the description of the cluster for a peer that knows only this node's address.
     pub fn invitation(&self) -> Invitation {
         let known = self.state.rows().all().filter_map(|row| match row {
             ClusterRow::Member(row) => Some(row.member.id.0),
@@ -212,50 +216,51 @@ impl ClusterView {
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
         Invitation { founding: self.founding().clone(), members: members.collect(), free: last + 1 }
     }
-    /// How many changes of the cluster this view has seen.
+    /// Returns the configuration epoch of this view.
     pub fn epoch(&self) -> u64 {
         self.state.epoch().0
     }
-    /// This node's place in [`Self::members`].
+    /// Returns this node's index in [`Self::members`].
     pub fn me(&self) -> usize {
         self.me
     }
-    /// This node's name.
+    /// Returns this node's name.
     pub fn own_name(&self) -> &str {
         &self.members[self.me].name
     }
-    /// The id of the member at that place as `CLUSTER` commands spell it: 40 hex digits that follow from the names of
-    /// cluster and member, so every node says the same without asking.
+    /// Returns the ID that `CLUSTER` commands use for the member at index `member`.
+    ///
+    /// The 40 hex digits are derived from the cluster and member names, so all nodes agree without coordination.
     pub fn hex_id(&self, member: usize) -> &str {
         &self.hex_ids[member]
     }
-    /// The place of a member in [`Self::members`]; `None` for a home whose address is not known here yet.
+    /// Returns a member's index in [`Self::members`], or `None` if its address is not known yet.
     pub(super) fn index_of(&self, id: NodeId) -> Option<usize> {
         self.members.binary_search_by_key(&id, |member| member.id).ok()
     }
 
-    /// The homes of the partition that a slot lies in, of the group that keeps most copies: clients that know no
-    /// keyspaces are sent there.
+    /// Returns the replicas of a slot's partition in the group with the highest replication factor. Clients that are
+    /// unaware of keyspaces are directed to these replicas.
     fn homes_of_slot(&self, slot: u16) -> impl Iterator<Item = NodeId> + '_ {
         let partition = partition_of_slot(slot, self.state.partitions());
         self.state.replicas(GroupId(0), partition).old_homes().map(|home| home.node)
     }
 
-    /// How the partitions fare while these members can be reached. A partition is as well as the worst off of the
-    /// keyspaces that keep copies in it.
+    /// Computes partition health from the reachable members. A partition is rated by the least healthy keyspace that
+    /// stores data in it.
     pub(super) fn health(&self, is_reachable: impl Fn(NodeId) -> bool) -> PartitionHealth {
         let mut health = PartitionHealth { failures_tolerated: u64::MAX, ..PartitionHealth::default() };
         for partition in 0..self.state.partitions() {
             let (mut is_whole, mut spare) = (true, usize::MAX);
             for (group, _) in self.state.groups() {
                 let homes = self.state.replicas(group, PartitionId(partition)).old_homes();
-                // A copy that was lost and is not whole yet answers for nothing.
+                // A replica that is still being rebuilt does not count toward a quorum.
                 let answers = |home: Home| home.counted && is_reachable(home.node);
                 let (all, up) = homes.fold((0, 0), |(all, up), home| (all + 1, up + usize::from(answers(home))));
                 is_whole &= up == all;
-                // A chain goes on with whoever is left of it.
+                // A chain stays available as long as one replica remains.
                 let needed = if self.state.is_chain(group) { 1 } else { all / 2 + 1 };
-                // One more than could be spared, so that none is less than nothing to spare.
+                // The margin is the number of tolerated failures plus one, so that 0 can mean "no quorum".
                 spare = spare.min((up + 1).saturating_sub(needed));
             }
             match spare {
@@ -272,7 +277,7 @@ impl ClusterView {
         health
     }
 
-    /// The names of the members that keep copies in each partition, whatever the keyspace; the first ones are asked first.
+    /// Returns the names of each partition's replicas across all keyspaces, in preference order.
     pub fn homes(&self) -> Vec<Vec<&str>> {
         let homes_of = |partition| {
             let mut names: Vec<&str> = Vec::new();
@@ -290,7 +295,8 @@ impl ClusterView {
         (0..self.state.partitions()).map(homes_of).collect()
     }
 
-    /// Runs of slots with the same homes: `(first, last, homes)` with homes as places in [`Self::members`].
+    /// Returns the ranges of consecutive slots that share a replica set, as `(first, last, replicas)`. Replicas are
+    /// indices into [`Self::members`].
     pub fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
         let partitions = self.state.partitions();
         let slots_each = SLOTS / partitions;

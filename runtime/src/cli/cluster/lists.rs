@@ -1,4 +1,4 @@
-//! `quorate cluster members`, `ring` and `events`: lists of what the nodes know.
+//! `quorate cluster members`, `ring` and `events`: lists the members, the partition placement and recent log events.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -9,10 +9,10 @@ use super::replica_status::{number, word};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 
-/// List the members, where they are reached, and what they keep
+/// List the members with their addresses and partition counts
 ///
-/// Voters decide who comes and goes; most of them have to be there for that, and one of them leads. Nodes that ask to be let in
-/// stand at the end.
+/// Voters decide on membership changes, which need a majority of them; one voter is the leader. Nodes that are waiting
+/// to be admitted are listed last.
 #[derive(Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
@@ -21,9 +21,10 @@ pub(crate) struct Members {
     file: ResultFile,
 }
 
-/// Show who keeps which partitions
+/// Show the replicas of each partition
 ///
-/// Whoever stands first is asked first. Partitions with the same members in the same order are one line.
+/// Replicas are listed in preference order. Consecutive partitions with the same replicas in the same order share a
+/// line.
 #[derive(Args, Debug)]
 pub(crate) struct Ring {
     #[command(flatten)]
@@ -32,12 +33,12 @@ pub(crate) struct Ring {
     file: ResultFile,
 }
 
-/// Show what has happened of late: the newest lines of every node's log, as one
+/// Show recent events: the latest log lines of all nodes, merged by time
 ///
-/// Each node keeps 100; frequent events give way to rare ones. Keys and values are never logged.
+/// Each node keeps 100 lines and evicts frequent events before rare ones. Keys and values are never logged.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
-    /// Only events whose names begin so, such as cluster or peer.down
+    /// Show only events whose name starts with NAME, such as cluster or peer.down
     #[arg(long, value_name = "NAME")]
     of: Option<String>,
     #[command(flatten)]
@@ -46,7 +47,7 @@ pub(crate) struct Events {
     file: ResultFile,
 }
 
-/// Columns as wide as they need.
+/// Formats rows as a table, with each column as wide as its content.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
@@ -64,7 +65,7 @@ impl Members {
         let newcomers = report.value["newcomers"].as_array().cloned().unwrap_or_default();
         let shown = match console.format {
             Format::Text => {
-                let heads = ["NODE", "STATE", "PEERS AT", "CLIENTS AT", "REGION", "PARTITIONS", "ROLE"];
+                let heads = ["NODE", "STATE", "PEER ADDRESS", "CLIENT ADDRESS", "REGION", "PARTITIONS", "ROLE"];
                 let mut rows = vec![heads.map(str::to_owned).to_vec()];
                 let leads = |name: &str| report.members().iter().any(|member| member["node"]["leader"] == name);
                 let row = |member: &Value, state: &str, partitions: String| {
@@ -81,7 +82,7 @@ impl Members {
                     let state = if member["leaving"] == true { "leaving" } else { word(member, "state") };
                     row(member, state, number(member, "partitions").to_string())
                 }));
-                rows.extend(newcomers.iter().map(|card| row(card, "asks to be let in", "-".to_owned())));
+                rows.extend(newcomers.iter().map(|card| row(card, "awaiting admission", "-".to_owned())));
                 table(&rows)
             }
             Format::Json | Format::Jsonl => {
@@ -109,7 +110,7 @@ impl Ring {
         let shown = match console.format {
             Format::Text => {
                 let homes: Vec<String> = ring["homes"].as_array().into_iter().flatten().map(names).collect();
-                let mut rows = vec![vec!["PARTITIONS".to_owned(), "KEPT BY".to_owned()]];
+                let mut rows = vec![vec!["PARTITIONS".to_owned(), "REPLICAS".to_owned()]];
                 let mut first = 0;
                 for at in 1..=homes.len() {
                     if homes.get(at) != homes.get(first) {
@@ -126,7 +127,7 @@ impl Ring {
         Ok(Exit::Ok)
     }
 
-    /// The first node that answers.
+    /// Fetches the ring from the first node that responds.
     async fn ask(&self) -> Result<Value, Failure> {
         let token = self.admins.token()?;
         let mut told = Vec::new();
@@ -137,7 +138,7 @@ impl Ring {
                 Err(error) => told.push(format!("{address}: {error}")),
             }
         }
-        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node answers; {}", told.join("; ")) })
+        Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {}", told.join("; ")) })
     }
 }
 

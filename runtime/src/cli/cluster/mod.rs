@@ -1,17 +1,17 @@
-//! `quorate cluster`: what an operator asks of a running cluster.
+//! `quorate cluster`: operator commands for a running cluster.
 //!
-//! | file     | what it does                                                     |
-//! |----------|------------------------------------------------------------------|
-//! | `ask`    | one question to each node                                        |
-//! | `report` | what they answer, put together and shown on one screen           |
-//! | `status` | `quorate cluster status`                                         |
-//! | `copies` | what they report of their copies                                 |
-//! | `shown`  | `quorate cluster hints` and `merkle`: who lacks what             |
-//! | `repair` | `quorate cluster repair`: until all copies are the same          |
-//! | `replace`| `quorate cluster replace` and `add`: who asks for a place has it  |
-//! | `recover`| `quorate cluster recover`: after too much was lost               |
-//! | `remove` | `quorate cluster remove`: who leaves has nothing left to keep    |
-//! | `listed` | `quorate cluster members`, `ring` and `events`                   |
+//! | file | contents |
+//! |---|---|
+//! | `ask` | queries every node's admin endpoint |
+//! | `report` | merges the nodes' reports and renders the status screen |
+//! | `status` | `quorate cluster status` |
+//! | `copies` | extracts the hint and anti-entropy state from the reports |
+//! | `shown` | `quorate cluster hints` and `merkle`: shows which replicas are behind |
+//! | `repair` | `quorate cluster repair`: runs anti-entropy until all replicas are equal |
+//! | `replace` | `quorate cluster replace` and `add`: admits a node that asks to join |
+//! | `recover` | `quorate cluster recover`: disaster recovery after losing a majority |
+//! | `remove` | `quorate cluster remove`: moves a member's data away and removes it |
+//! | `listed` | `quorate cluster members`, `ring` and `events` |
 
 mod lists;
 mod query;
@@ -32,7 +32,7 @@ use clap::{Args, Subcommand};
 use crate::cli::console::Console;
 use crate::cli::exit::Ended;
 
-/// Ask how a running cluster fares
+/// Inspect and manage a running cluster
 #[derive(Args, Debug)]
 pub(crate) struct Cluster {
     #[command(subcommand)]

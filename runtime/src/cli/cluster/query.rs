@@ -1,6 +1,6 @@
-//! One question to each node of a cluster.
+//! Queries the status of every node in a cluster.
 //!
-//! The first node that answers names the others; those are asked too, all at once.
+//! The first reports list the other members, which are then queried in parallel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,25 +21,25 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::units;
 use quorate_server::client::{Connection, Reply};
 
-/// Whom to ask.
+/// The flags that select the admin endpoints to query.
 #[derive(Args, Clone, Debug)]
 pub(super) struct Admins {
-    /// Admin ports to ask, separated by commas: `listen.admin` of the nodes' configuration. One that answers is enough, it
-    /// names the others
+    /// Comma-separated admin addresses (`listen.admin` in the nodes' configuration). One reachable node is enough; the
+    /// others are discovered through it
     #[arg(long, default_value = "127.0.0.1:7401", value_delimiter = ',', value_name = "HOST:PORT")]
     pub(super) admin: Vec<String>,
-    /// File with the admin token of the nodes; needed where they run on other machines
+    /// File that contains the admin token; required for nodes on other machines
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
-    /// Wait so long for each node
+    /// Timeout for each node
     #[arg(long, default_value = "2s", value_parser = units::duration, value_name = "TIME")]
     pub(super) timeout: Duration,
 }
 
-/// Nodes are looked at so often while somebody waits for them.
+/// Interval between status queries while a command waits for the cluster.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
-/// What a command needs that has members do something, and waits for it.
+/// The flags of a command that sends instructions to members and waits for the result.
 #[derive(Args, Debug)]
 pub(super) struct Orders {
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub(super) struct Orders {
 }
 
 impl Orders {
-    /// Does it to its end, and shows what came of it.
+    /// Runs `work` to completion and prints its output.
     pub(super) fn carry_out(
         &self,
         console: &Console,
@@ -63,22 +63,22 @@ impl Orders {
         Ok(exit)
     }
 
-    /// What all nodes tell now.
+    /// Fetches and merges the current reports of all nodes.
     pub(super) async fn report(&self) -> Result<Report, Failure> {
         Ok(merge(self.admins.ask_all().await?))
     }
 
-    /// Tells a member what to do.
+    /// Sends a command to a member.
     pub(super) async fn tell(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
         tell(member, command, self.password.read()?.as_deref(), self.admins.timeout).await
     }
 }
 
-/// Why a node did not tell.
+/// The reason why a node returned no report.
 enum Silence {
-    /// Nobody answered.
+    /// The node was unreachable, or is not a Quorate admin endpoint.
     Unreachable(String),
-    /// It answered, and did not tell.
+    /// The node denied access.
     Refused(String),
 }
 
@@ -89,13 +89,13 @@ impl Admins {
         Ok(Some(token.or_exit(Exit::Io)?.trim_end().to_owned()))
     }
 
-    /// What all of them tell, as one report, for whoever has nothing else to do meanwhile.
+    /// Fetches and merges the reports of all nodes, blocking until done.
     pub(super) fn report(&self) -> Result<Report, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         Ok(merge(runtime.block_on(self.ask_all())?))
     }
 
-    /// The reports of all nodes that tell, those that were named first.
+    /// Fetches the reports of all nodes that respond, starting from the addresses in `--admin`.
     pub(super) async fn ask_all(&self) -> Result<Vec<Report>, Failure> {
         let token = self.token()?;
         let token = token.as_deref();
@@ -112,7 +112,8 @@ impl Admins {
         if reports.is_empty() {
             return Err(nobody(&silent, token.is_some()));
         }
-        // Who is refused may be the twin of a sound member, or its last life, and need not know where that one answers.
+        // Keep looking if a report comes from a permanently fenced node. It may be a duplicate or an earlier
+        // incarnation of a healthy member, and may not know that member's address.
         let has_told = |reports: &BTreeMap<String, Report>, name: &str| {
             reports.get(name).is_some_and(|report| !report.is_refused())
         };
@@ -125,7 +126,7 @@ impl Admins {
             if others.is_empty() {
                 return Ok(reports.into_values().collect());
             }
-            // Whoever does not tell now shows as such in the table.
+            // A node that does not respond is shown as such in the table.
             for report in join_all(others.iter().map(|address| self.ask(address, token))).await.into_iter().flatten() {
                 if !has_told(&reports, report.text("seen_by")) {
                     reports.insert(report.text("seen_by").to_owned(), report);
@@ -139,29 +140,34 @@ impl Admins {
         let answer = answer.map_err(|error| Silence::Unreachable(error.to_string()))?;
         let words = || String::from_utf8_lossy(&answer.body).trim_end().to_owned();
         match answer.code {
-            200 => Report::read(&answer.body).ok_or_else(|| Silence::Unreachable("it is no node of ours".to_owned())),
+            200 => Report::read(&answer.body)
+                .ok_or_else(|| Silence::Unreachable("the response is not a Quorate status report".to_owned())),
             401 | 403 => Err(Silence::Refused(words())),
-            _ => Err(Silence::Unreachable(format!("it knows no /v1/status: {}", words()))),
+            _ => Err(Silence::Unreachable(format!("unexpected response to /v1/status: {}", words()))),
         }
     }
 }
 
-/// Why there is nothing to show, and what to do.
+/// Builds the error for the case that no node returned a report, with advice.
 fn nobody(silent: &[(&String, Silence)], has_token: bool) -> Failure {
     let told = silent.iter().map(|(address, silence)| match silence {
         Silence::Unreachable(why) | Silence::Refused(why) => format!("{address}: {why}"),
     });
     let told = told.collect::<Vec<_>>().join("; ");
     if silent.iter().any(|(_, silence)| matches!(silence, Silence::Refused(_))) {
-        let advice = if has_token { "is that the token of this cluster?" } else { "present it with --token-file FILE" };
-        return Failure { exit: Exit::Permission, error: anyhow::anyhow!("no node told: {told}; {advice}") };
+        let advice = if has_token {
+            "check that the token belongs to this cluster"
+        } else {
+            "pass the admin token with --token-file FILE"
+        };
+        return Failure { exit: Exit::Permission, error: anyhow::anyhow!("access denied: {told}; {advice}") };
     }
-    let advice = "Name the admin port of a node that runs: --admin HOST:PORT (listen.admin in its configuration, and the \
-                  line that it says when it starts). If none runs, start them: quorate serve --config FILE";
-    Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node answers; {told}\n{advice}") }
+    let advice = "Give the admin address of a running node with --admin HOST:PORT (listen.admin in its configuration, also \
+         logged at startup). If no node is running, start them with: quorate serve --config FILE";
+    Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no node is reachable; {told}\n{advice}") }
 }
 
-/// Gives one member of a report a command that is answered by OK.
+/// Sends a command that is answered with OK to one member of a report.
 async fn tell(member: &Value, command: &[&[u8]], password: Option<&[u8]>, patience: Duration) -> Result<(), Failure> {
     let mut connection = Connection::open(word(member, "client"), patience).await.or_exit(Exit::Unreachable)?;
     if let Some(password) = password {

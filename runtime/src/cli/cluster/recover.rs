@@ -1,4 +1,4 @@
-//! `quorate cluster recover`: going on after more was lost than any promise covers.
+//! `quorate cluster recover`: disaster recovery after more data was lost than the cluster can tolerate.
 
 use std::time::{Duration, Instant};
 
@@ -13,26 +13,30 @@ use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
 
-/// Nothing was brought for so long: there is nobody who could.
+/// If rebuilds make no progress for this long, no source is assumed to have the remaining data.
 const QUIET: Duration = Duration::from_secs(5);
-/// Nobody has led for so long: a majority would have elected somebody several times over.
+/// Time without a leader after which the majority is assumed lost. A majority could have held several elections by
+/// then.
 const LEADERLESS: Duration = Duration::from_secs(4);
 
-/// Go on after most members have lost their data for good: what they alone had acknowledged is given up
+/// Recover after most members have permanently lost their data, giving up the writes that only they held
 ///
-/// For when the members can decide nothing any more, since most of those who vote will not come back. Start the lost ones on empty
-/// data directories first, or others in their places; then name a member that is left. It decides alone, lets in whoever asks, and
-/// gives them all that it has. Never do this while the others may be running somewhere: there would be two clusters. Ends with 0 when
-/// every copy counts, and with 75 when some do not in time; it can be run again.
+/// Use this when the configuration can no longer be changed because a majority of the voters will not return. First
+/// start the lost members, or their replacements, on empty data directories. Then name a surviving member: it becomes
+/// the only voter, admits every node that asks to join, and streams its data to them.
+///
+/// Never do this while the other members may still be running somewhere: that would split the cluster in two.
+///
+/// Exits with 0 when every replica is in sync, and with 75 on timeout. It is safe to run again.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
-    /// A member that is left, as `quorate cluster status` calls it; the one that knows most
+    /// The surviving member with the most recent data, as named by `quorate cluster status`
     #[arg(value_name = "NAME")]
     name: String,
-    /// Said by somebody who knows that acknowledged writes may be gone
+    /// Confirm that acknowledged writes may be lost
     #[arg(long, required = true)]
     accept_loss: bool,
-    /// Wait so long for all copies to count
+    /// Time to wait for all replicas to be in sync
     #[arg(long, default_value = "10m", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
@@ -59,7 +63,8 @@ impl Recover {
             {
                 self.left(&report)?;
             }
-            // Once, and not for an election that is under way: a member that decides alone beside a majority splits the cluster.
+            // Send this only once, and not during an election: a member that becomes the only voter while a majority
+            // exists splits the cluster.
             if !self.has_no_leader(&report) {
                 led = led.map(|_| Instant::now());
             } else if led.take_if(|led| led.elapsed() >= LEADERLESS).is_some() {
@@ -69,7 +74,7 @@ impl Recover {
             let asking: Vec<&Value> = report.members().iter().filter(out).collect();
             let newcomers = report.value["newcomers"].as_array().into_iter().flatten();
             for name in asking.iter().copied().chain(newcomers).map(|member| word(member, "name")) {
-                // Whoever does not ask yet will, or is gone.
+                // Ignore errors: a node that has not asked to join yet will do so later, or is gone.
                 let _ = self.orders.tell(&left, &[b"Q.ADMIT", name.as_bytes()]).await;
             }
             let now: u64 = report.members().iter().map(|member| number(&member["node"], "refilling")).sum();
@@ -83,7 +88,8 @@ impl Recover {
                 break false;
             }
             if now > 0 && since.elapsed() >= QUIET {
-                // What could be brought was: the rest is what nobody has any more.
+                // Everything available has been streamed, and no node has the rest. If the command fails, the next
+                // iteration retries it.
                 let _ = self.orders.tell(&left, &[b"Q.RECOVER", b"COPIES"]).await;
             }
             tokio::time::sleep(LOOK).await;
@@ -97,8 +103,8 @@ impl Recover {
         match console.format {
             Format::Text => {
                 let headline = match is_whole {
-                    true => format!("RECOVERED  every copy holds what {} had; {}", self.name, show(took)),
-                    false => format!("NOT YET  {lacking} copies do not count after {}", lasted(self.within)),
+                    true => format!("RECOVERED  every replica has the data of {}; {}", self.name, show(took)),
+                    false => format!("NOT YET  {lacking} replicas are still not in sync after {}", lasted(self.within)),
                 };
                 format!("{}\n", console.verdict(&headline))
             }
@@ -112,20 +118,21 @@ impl Recover {
         }
     }
 
-    /// Whether the surviving member answers and knows no leader, and no other member reports that it leads.
+    /// Returns whether the surviving member responds and knows no leader, and no other member reports that it is the
+    /// leader.
     fn has_no_leader(&self, report: &Report) -> bool {
         let leads = |member: &Value| member["node"]["leader"] == member["name"];
         self.left(report).is_ok_and(|left| word(&left["node"], "leader").is_empty())
             && !report.members().iter().any(leads)
     }
 
-    /// The member that is left, as it tells of itself.
+    /// Returns the surviving member's entry in the report.
     fn left<'a>(&self, report: &'a Report) -> Result<&'a Value, Failure> {
         let is_it = |member: &&Value| word(member, "name") == self.name && can_recover(member);
         report.members().iter().find(is_it).ok_or_else(|| {
             let error = anyhow::anyhow!(
-                "{} is not a member that runs on its own data and answers at its admin port; `quorate cluster status` names \
-                 one that does",
+                "{} is not a member that is running with its own data and reachable at its admin address; use \
+                 `quorate cluster status` to find one that is",
                 self.name
             );
             Failure { exit: Exit::Usage, error }

@@ -1,4 +1,4 @@
-//! `quorate cluster remove`: others take over all that a member keeps, and then it goes.
+//! `quorate cluster remove`: moves a member's partitions to the other members, then removes it.
 
 use std::time::{Duration, Instant};
 
@@ -14,24 +14,26 @@ use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
 
-/// The members notice within this time that another one has stopped answering.
+/// Time within which the members detect that another member has stopped responding.
 const DETECTED_WITHIN: Duration = Duration::from_secs(SILENT_AFTER as u64 + 2);
 
-/// Let a member go once others keep all that it keeps
+/// Remove a member after moving its data to the others
 ///
-/// Nothing is refused meanwhile, and the member goes on serving until the last partition has moved; then it can be stopped. There
-/// must be enough others for every copy. What it keeps for members that are away is brought to them first. With --lost nobody waits
-/// for what the member could give: for one that will not come back.
-/// Ends with 0 when it has gone, and with 75 when it has not in time: the cluster goes on by itself, whoever watches.
+/// No requests are rejected during the move, and the member keeps serving until its last partition has moved; after
+/// that it can be stopped. Enough members must remain for every replica. Hints that it holds for unreachable members
+/// are delivered first. Use --lost for a member that will never return: the cluster then does not wait for its data.
+///
+/// Exits with 0 when the member has been removed, and with 75 on timeout. The removal continues even if this command
+/// stops.
 #[derive(Args, Debug)]
 pub(crate) struct Remove {
-    /// The member, as `quorate cluster status` calls it
+    /// The member to remove, as named by `quorate cluster status`
     #[arg(value_name = "NAME")]
     name: String,
-    /// It will not come back; refused while it is running
+    /// The member will never return; rejected while it is running
     #[arg(long)]
     lost: bool,
-    /// Wait so long for it to go
+    /// Time to wait for the removal
     #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
@@ -48,14 +50,14 @@ impl Remove {
         let mut report = self.orders.report().await?;
         let Some(all) = self.left(&report) else {
             let names: Vec<&str> = report.members().iter().map(|member| word(member, "name")).collect();
-            let error = anyhow::anyhow!("no member is called {:?}; there are {}", self.name, names.join(", "));
+            let error = anyhow::anyhow!("no member is named {:?}; the members are {}", self.name, names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         };
         if self.lost {
             report = self.wait_until_down(report).await?;
         }
         let mut progress = console.progress(all, "partitions");
-        // Whoever leaves already may turn out to be lost.
+        // A member that is already leaving can still be declared lost, so `--lost` is always sent once.
         let mut has_told = false;
         let left = loop {
             let Some(left) = self.left(&report) else { break None };
@@ -75,17 +77,19 @@ impl Remove {
         let shown = match (console.format, left) {
             (Format::Text, None) => {
                 let headline =
-                    format!("GONE  {name} is no member any more, and can be stopped; {}", show(began.elapsed()));
+                    format!("GONE  {name} is no longer a member and can be stopped; {}", show(began.elapsed()));
                 format!("{}\n", console.verdict(&headline))
             }
             (Format::Text, Some(0)) => {
-                let headline =
-                    format!("NOT YET  {name} has not said within {} that nothing is left with it", lasted(self.within));
-                let advice = "It may keep writes for members that are away. If it does not come back itself: --lost";
+                let headline = format!(
+                    "NOT YET  {name} has not confirmed within {} that it has handed over all its data",
+                    lasted(self.within)
+                );
+                let advice = "It may hold hints for unreachable members. If it will not come back, use --lost";
                 format!("{}\n{advice}\n", console.verdict(&headline))
             }
             (Format::Text, Some(left)) => {
-                let headline = format!("NOT YET  {name} still keeps {left} partitions after {}", lasted(self.within));
+                let headline = format!("NOT YET  {name} still holds {left} partitions after {}", lasted(self.within));
                 format!("{}\n", console.verdict(&headline))
             }
             (Format::Json | Format::Jsonl, left) => {
@@ -100,8 +104,8 @@ impl Remove {
         Ok((shown, if left.is_none() { Exit::Ok } else { Exit::Temporary }))
     }
 
-    /// Refuses `--lost` for a member that runs: all its replicas would stop counting at once. A machine that has just
-    /// failed still shows as up for a few seconds.
+    /// Waits until the member is seen as down, and rejects `--lost` if it is running, because all its replicas would go
+    /// out of sync at once. A machine that has just failed still shows as up for a few seconds.
     async fn wait_until_down(&self, mut report: Report) -> Result<Report, Failure> {
         let (began, name) = (Instant::now(), &self.name);
         loop {
@@ -113,8 +117,9 @@ impl Remove {
             }
             if answers || began.elapsed() >= DETECTED_WITHIN {
                 let error = anyhow::anyhow!(
-                    "{name} is running, so it is not lost; nothing was changed. To move its data to the other members first: \
-                     quorate cluster remove {name}. To give its data up, stop it and run this again"
+                    "{name} is still running and cannot be removed as lost; nothing was changed. To move its data \
+                     to the other members first: quorate cluster remove {name}. To discard its data, stop it and \
+                     run this again"
                 );
                 return Err(Failure { exit: Exit::Usage, error });
             }
@@ -123,7 +128,7 @@ impl Remove {
         }
     }
 
-    /// How many partitions it keeps; nothing once it is no member.
+    /// Returns the number of partitions that the member holds, or `None` once it has been removed.
     fn left(&self, report: &Report) -> Option<u64> {
         let member = report.members().iter().find(|member| word(member, "name") == self.name);
         member.map(|member| number(member, "partitions"))
@@ -133,13 +138,13 @@ impl Remove {
         report.members().iter().any(|member| word(member, "name") == self.name && member["leaving"] == true)
     }
 
-    /// One other member that knows the cluster is enough.
+    /// Sends `Q.REMOVE` to the other members until one accepts it.
     async fn tell(&self, report: &Report) -> Result<(), Failure> {
         let mut command: Vec<&[u8]> = vec![b"Q.REMOVE", self.name.as_bytes()];
         if self.lost {
             command.push(b"LOST");
         }
-        let mut last = Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member answers") });
+        let mut last = Err(Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") });
         for member in report.members().iter().filter(|member| word(member, "name") != self.name) {
             last = self.orders.tell(member, &command).await;
             if last.is_ok() {

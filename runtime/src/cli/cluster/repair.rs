@@ -1,4 +1,4 @@
-//! `quorate cluster repair`: all copies are compared now, and what some lack is brought, until they are the same.
+//! `quorate cluster repair`: triggers anti-entropy on all members and waits until all replicas are equal.
 
 use std::time::{Duration, Instant};
 
@@ -14,17 +14,18 @@ use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
 
-/// Nodes are asked again after so long: what was found lacking has been brought by then, and is compared anew.
+/// Interval at which the repair is requested again. By then, the differences found have been sent and can be compared
+/// again.
 const AGAIN: Duration = Duration::from_secs(3);
 
-/// Compare all copies now, and bring what some lack, until they are the same
+/// Run anti-entropy now, and wait until all replicas are equal
 ///
-/// Nodes do that by themselves, one pair after the other (`timeouts.repair`). This asks every member that answers to do it at
-/// once, and waits. Ends with 0 when all were found the same, and with 75 when some were not in time. Stopping it changes
-/// nothing: the nodes go on by themselves.
+/// Nodes repair automatically, one pair at a time (`timeouts.repair`). This command asks every reachable member to
+/// start immediately, and waits. Exits with 0 when all replicas are equal, and with 75 on timeout. Interrupting it is
+/// harmless: the nodes continue on their own.
 #[derive(Args, Debug)]
 pub(crate) struct Repair {
-    /// Wait so long for all copies to be the same
+    /// Time to wait for all replicas to be equal
     #[arg(long, default_value = "60s", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
@@ -43,7 +44,7 @@ impl Repair {
         let mut progress = console.progress(pairs(report.members()).len() as u64, "pairs");
         let mut asked = None;
         let differ = loop {
-            // A pair counts if it was found the same since this began.
+            // A pair is done only if it was found equal after this command started.
             let open =
                 pairs(report.members()).into_iter().filter(|(_, ago)| ago.is_none_or(|ago| ago >= began.elapsed()));
             let open: Vec<String> = open.map(|([one, other], _)| format!("{one} and {other}")).collect();
@@ -64,18 +65,14 @@ impl Repair {
         let silent = silent(report.members());
         let shown = match console.format {
             Format::Text => {
-                let took = format!(
-                    "{}, {} on the wire, {} keys were lacking",
-                    show(began.elapsed()),
-                    size(bytes),
-                    grouped(keys)
-                );
+                let took =
+                    format!("{}, {} transferred, {} keys repaired", show(began.elapsed()), size(bytes), grouped(keys));
                 let headline = match (&silent[..], &differ[..]) {
                     (_, [_, ..]) => {
-                        format!("NOT YET  copies of {} still differ after {}", some(&differ), lasted(self.within))
+                        format!("NOT YET  replicas on {} still differ after {}", some(&differ), lasted(self.within))
                     }
                     ([_, ..], _) => equal_but_for(&silent),
-                    ([], []) => "EQUAL  all copies are the same".to_owned(),
+                    ([], []) => "EQUAL  all replicas are identical".to_owned(),
                 };
                 format!("{}\n{took}\n", console.verdict(&headline))
             }
@@ -91,7 +88,7 @@ impl Repair {
         Ok((shown, if differ.is_empty() && silent.is_empty() { Exit::Ok } else { Exit::Temporary }))
     }
 
-    /// Asks every member that tells of itself to compare its copies.
+    /// Asks every responding member to start anti-entropy.
     async fn ask(&self, report: &Report) -> Result<(), Failure> {
         let known = report.members().iter().filter(|member| member["node"].is_object());
         let asked = known.map(|member| self.orders.tell(member, &[b"Q.REPAIR"]));

@@ -1,4 +1,4 @@
-//! `quorate cluster replace` and `add`: whoever asks for a place gets it, and what belongs there from the others.
+//! `quorate cluster replace` and `add`: admits a node that asks to join, and waits until its replicas are rebuilt.
 
 use std::time::{Duration, Instant};
 
@@ -14,54 +14,58 @@ use crate::cli::console::{Console, Format};
 use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::units;
 
-/// The members are told again after so long: the word may have gone to one that was cut off.
+/// Interval at which the admit command is repeated, in case it went to a member that was partitioned away.
 const AGAIN: Duration = Duration::from_secs(3);
-/// A node that has no place asks for it soon after its start.
+/// Time after its start within which an unadmitted node sends its join request.
 const ASKS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Give a member that lost its data its place again, and wait until its copies are whole
+/// Readmit a member that lost its data, and wait until its replicas are rebuilt
 ///
-/// Start the node first. On an empty data directory and without cluster.bootstrap it asks for its place by itself. One that is
-/// refused, for an old copy of its data or a damaged log, is told to move that to a folder aside-N of its data directory, and asks
-/// then. The others must hold what it knew: the cluster needs a majority of its voters, and every value another copy.
-/// The copies count again one by one, as each is whole. Ends with 0 when all are, and with 75 when some were not in time.
-/// Stopping this changes nothing once the member has its place: the nodes go on by themselves.
+/// Start the node first. With an empty data directory and without cluster.bootstrap, it asks to rejoin automatically. A
+/// node that was refused because of stale data or a damaged log is told to move its data to a subdirectory aside-N of
+/// its data directory, and then asks to rejoin.
+///
+/// The other members must have all of its data: the cluster needs a majority of its voters, and another replica of
+/// every value. Each replica counts toward quorums again as soon as it is rebuilt.
+///
+/// Exits with 0 when all replicas are in sync, and with 75 on timeout. Once the member is admitted, interrupting this
+/// command is harmless: the rebuild continues.
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
     #[command(flatten)]
     place: Place,
 }
 
-/// Let a new node in, and wait until it is a member
+/// Admit a new node, and wait until it is a member
 ///
-/// Start the node first, on an empty data directory and with `--join`: it then asks to be let in. Once it is a member it serves
-/// clients, and partitions move to it until it keeps its share; `quorate cluster members` shows how far that is. Ends with 0 when it
-/// is a member, and with 75 when it was not in time.
+/// Start the node first, with an empty data directory and `--join`; it then asks to be admitted. As a member it serves
+/// clients, and partitions move to it until it holds its share; `quorate cluster members` shows the progress. Exits
+/// with 0 when it is a member, and with 75 on timeout.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
     #[command(flatten)]
     place: Place,
 }
 
-/// A place in the cluster, and whom to ask for it.
+/// The arguments shared by `replace` and `add`.
 #[derive(Args, Debug)]
 struct Place {
-    /// The node, as its configuration and `quorate cluster status` call it
+    /// Name of the node, as in its configuration and in `quorate cluster status`
     #[arg(value_name = "NAME")]
     name: String,
-    /// Wait so long for its copies to be whole
+    /// Time to wait for its replicas to be in sync
     #[arg(long, default_value = "10m", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
     #[command(flatten)]
     orders: Orders,
 }
 
-/// How far a member is.
+/// The progress of an admission.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
-    /// It has no place, or does not tell.
+    /// The node has not been admitted, or does not respond.
     Out,
-    /// It has its place, and so many of its copies do not count yet.
+    /// The node has been admitted, and this many of its replicas are not in sync yet.
     Refilling(u64),
     Whole,
 }
@@ -72,7 +76,7 @@ impl Replace {
         let report = orders.admins.report()?;
         if !report.members().iter().any(|member| word(member, "name") == name) {
             let names: Vec<&str> = report.members().iter().map(|member| word(member, "name")).collect();
-            let error = anyhow::anyhow!("no member is called {name:?}; there are {}", names.join(", "));
+            let error = anyhow::anyhow!("no member is named {name:?}; the members are {}", names.join(", "));
             return Err(Failure { exit: Exit::Usage, error });
         }
         self.place.run(console)
@@ -95,7 +99,7 @@ impl Place {
         let mut report = self.orders.report().await?;
         let (mut told, mut rejoins): (Option<Instant>, _) = (None, false);
         let copies = number(&report.value["partitions"], "all");
-        let mut progress = console.progress(copies, "copies");
+        let mut progress = console.progress(copies, "replicas");
         let stage = loop {
             let stage = self.stage(&report);
             if let Stage::Refilling(left) = stage {
@@ -111,7 +115,7 @@ impl Place {
                 let will_ask = rejoins || member["node"]["state"] == "starting" || began.elapsed() < ASKS_WITHIN;
                 match self.tell_all(&report).await {
                     Ok(()) => told = Some(Instant::now()),
-                    // One that was told of may have its place already.
+                    // The node may not have asked yet, or an earlier command may already have admitted it.
                     Err(_) if will_ask || told.is_some() => {}
                     Err(failure) => return Err(failure),
                 }
@@ -119,7 +123,7 @@ impl Place {
             tokio::time::sleep(LOOK).await;
             match self.orders.report().await {
                 Ok(now) => report = now,
-                // The only one that was named may be the one that starts again.
+                // The only address in `--admin` may be that of the node that is restarting.
                 Err(_) if rejoins => {}
                 Err(failure) => return Err(failure),
             }
@@ -129,13 +133,15 @@ impl Place {
         Ok((shown, if stage == Stage::Whole { Exit::Ok } else { Exit::Temporary }))
     }
 
-    /// Has a refused member set its data aside, once the others have missed it; false until then.
+    /// Tells a refused member to set its data aside and rejoin, once the others see it as unavailable. Returns `false`
+    /// while still waiting for that.
     async fn have_rejoin(&self, console: &Console, report: &Report, began: Instant) -> Result<bool, Failure> {
         let (name, member) = (&self.name, self.member(report));
         if member["state"] != "up" {
             self.orders.tell(member, &[b"Q.REJOIN", name.as_bytes()]).await?;
             console.note(format!(
-                "{name} was refused: it moves its data to a folder aside-N of its data directory, and begins anew"
+                "{name} was refused because of its data; it is moving that data to a subdirectory aside-N of its \
+                 data directory and restarting empty"
             ));
             return Ok(true);
         }
@@ -143,9 +149,12 @@ impl Place {
             return Ok(false);
         }
         let error = match report.text("seen_by") == name {
-            true => anyhow::anyhow!("no other member answers, so nobody could bring {name} anything: start them first"),
+            true => anyhow::anyhow!(
+                "no other member is reachable, so {name} could not be rebuilt; start the other members first"
+            ),
             false => anyhow::anyhow!(
-                "{name} is refused, and the members reach another process of that name: stop one of the two"
+                "{name} was refused, and the members are connected to another process with that name; stop one of \
+                 the two"
             ),
         };
         Err(Failure { exit: Exit::Temporary, error })
@@ -157,11 +166,13 @@ impl Place {
         match console.format {
             Format::Text => {
                 let headline = match stage {
-                    Stage::Whole => format!("WHOLE  {name} has its place, and all its copies count; {}", show(took)),
-                    Stage::Refilling(left) => {
-                        format!("NOT YET  {left} copies of {name} are not whole after {}", lasted(*within))
+                    Stage::Whole => {
+                        format!("WHOLE  {name} is a member and all its replicas are in sync; {}", show(took))
                     }
-                    Stage::Out => format!("NOT YET  {name} has no place after {}", lasted(*within)),
+                    Stage::Refilling(left) => {
+                        format!("NOT YET  {left} replicas on {name} are still not in sync after {}", lasted(*within))
+                    }
+                    Stage::Out => format!("NOT YET  {name} has not been admitted after {}", lasted(*within)),
                 };
                 format!("{}\n", console.verdict(&headline))
             }
@@ -175,7 +186,7 @@ impl Place {
         }
     }
 
-    /// What a report says of it; nothing before it is a member.
+    /// Returns the node's entry in a report, or null if it is not a member yet.
     fn member<'a>(&self, report: &'a Report) -> &'a Value {
         report.members().iter().find(|member| word(member, "name") == self.name).unwrap_or(&Value::Null)
     }
@@ -189,7 +200,7 @@ impl Place {
         }
     }
 
-    /// Tells every other member; one that knows who asks for the place is enough.
+    /// Sends `Q.ADMIT` to every other member. It succeeds if any of them has received the node's join request.
     async fn tell_all(&self, report: &Report) -> Result<(), Failure> {
         let others =
             report.members().iter().filter(|member| word(member, "name") != self.name && member["node"].is_object());
@@ -199,7 +210,7 @@ impl Place {
         if told.iter().any(Result::is_ok) {
             return Ok(());
         }
-        let nobody = || Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member answers") };
+        let nobody = || Failure { exit: Exit::Unreachable, error: anyhow::anyhow!("no other member is reachable") };
         told.into_iter().next().unwrap_or_else(|| Err(nobody()))
     }
 }

@@ -1,43 +1,43 @@
-//! What nodes report of their copies: who has missed something, and who was found to hold the same.
+//! Extracts replication state from node reports: pending hints, and the results of anti-entropy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
 
-/// Members or pairs of them are named up to here.
+/// Maximum number of members or pairs listed by name.
 const NAMED: usize = 3;
 
-/// A text of a report.
+/// Returns a string field of a report, or an empty string.
 pub(super) fn word<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// A number of a report.
+/// Returns a numeric field of a report, or 0.
 pub(super) fn number(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
-/// What is kept for a member that has missed writes.
+/// The hints held for one member that has missed writes.
 #[derive(Debug, PartialEq)]
 pub(super) struct Kept<'a> {
     pub(super) lacking: &'a str,
-    /// In so many partitions, as the one says that keeps most.
+    /// The number of affected partitions, according to the hint holder with the most.
     pub(super) partitions: u64,
     pub(super) keepers: Vec<&'a str>,
 }
 
 impl Kept<'_> {
-    /// In a sentence.
+    /// Describes the backlog in one sentence.
     pub(super) fn words(&self) -> String {
         let Self { lacking, partitions, keepers } = self;
-        format!("{lacking} has missed writes in {partitions} partitions; kept by {}", keepers.join(", "))
+        format!("{lacking} has missed writes in {partitions} partitions; hints held by {}", keepers.join(", "))
     }
 }
 
-/// The headline where some members did not tell, and all others are the same.
+/// Returns the headline for the case that some members did not respond and all others are equal.
 pub(super) fn equal_but_for(silent: &[String]) -> String {
-    format!("EQUAL BUT FOR {}  which did not answer; all others hold the same", some(silent))
+    format!("EQUAL BUT FOR {}  which did not respond; all other members have identical data", some(silent))
 }
 
 fn known(members: &[Value]) -> impl Iterator<Item = &Value> {
@@ -56,7 +56,8 @@ pub(super) fn kept(members: &[Value]) -> Vec<Kept<'_>> {
     kept.into_values().collect()
 }
 
-/// Each pair of members that tell, and how long ago the two were found to hold the same, if they were when compared last.
+/// Returns each pair of responding members, with the time since they were found equal, or `None` if their last
+/// comparison did not find them equal.
 pub(super) fn pairs(members: &[Value]) -> Vec<([&str; 2], Option<Duration>)> {
     let told: Vec<&Value> = known(members).collect();
     let pairs = told.iter().enumerate().flat_map(|(at, one)| told[at + 1..].iter().map(move |other| (*one, *other)));
@@ -69,7 +70,7 @@ pub(super) fn pairs(members: &[Value]) -> Vec<([&str; 2], Option<Duration>)> {
         .collect()
 }
 
-/// How long ago the pair was found the same that was so longest ago, and the pairs that were not.
+/// Returns the longest time since any pair was found equal, and the pairs that were not.
 pub(super) fn compared(members: &[Value]) -> (Option<Duration>, Vec<String>) {
     let (mut oldest, mut differ) = (None, Vec::new());
     for ([one, other], ago) in pairs(members) {
@@ -81,19 +82,19 @@ pub(super) fn compared(members: &[Value]) -> (Option<Duration>, Vec<String>) {
     (oldest, differ)
 }
 
-/// The first few, and whether there are more.
+/// Lists the first few names, and says if there are more.
 pub(super) fn some(names: &[String]) -> String {
     let more = if names.len() > NAMED { " and others" } else { "" };
     format!("{}{more}", names.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", "))
 }
 
-/// Members that did not tell, and so are in no pair.
+/// Returns the members that did not respond, which are therefore in no pair.
 pub(super) fn silent(members: &[Value]) -> Vec<String> {
     let silent = members.iter().filter(|member| !member["node"].is_object());
     silent.map(|member| word(member, "name").to_owned()).collect()
 }
 
-/// Bytes that were sent to compare copies so far, and keys that one of two copies lacked.
+/// Returns the total bytes sent for anti-entropy, and the total number of keys repaired.
 pub(super) fn repaired(members: &[Value]) -> [u64; 2] {
     ["repair_bytes", "repair_keys"].map(|key| known(members).map(|member| number(&member["node"], key)).sum())
 }

@@ -1,4 +1,4 @@
-//! `quorate cluster hints` and `quorate cluster merkle`: who has missed something, and whose copies are the same.
+//! `quorate cluster hints` and `quorate cluster merkle`: shows pending hints and the results of anti-entropy.
 
 use clap::Args;
 use quorate_console::format::{grouped, lasted, size};
@@ -9,9 +9,9 @@ use super::replica_status::{Kept, compared, equal_but_for, kept, pairs, repaired
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit};
 
-/// Show which members have missed writes, and who keeps them until they are back
+/// Show which members have missed writes, and which members hold hints for them
 ///
-/// What is kept for a member is brought to it within seconds of its return.
+/// Hints are replayed to a member within seconds of its return.
 #[derive(Args, Debug)]
 pub(crate) struct Hints {
     #[command(flatten)]
@@ -20,10 +20,11 @@ pub(crate) struct Hints {
     file: ResultFile,
 }
 
-/// Show whose copies were found the same when they were last compared
+/// Show whether the replicas were equal when they were last compared
 ///
-/// Members compare what both hold by sums of it, one pair after the other, again and again (`timeouts.repair`). Ends with 0 if
-/// all were found the same, and with 1 if some were not, or not yet; `quorate cluster repair` compares them at once.
+/// Members continuously compare Merkle hashes of the data that they share, one pair at a time (`timeouts.repair`).
+/// Exits with 0 if all pairs were found equal, and with 1 if some differed or have not been compared yet.
+/// `quorate cluster repair` compares them immediately.
 #[derive(Args, Debug)]
 pub(crate) struct Merkle {
     #[command(flatten)]
@@ -37,7 +38,7 @@ impl Hints {
         let merged = self.admins.report()?;
         let kept = kept(merged.members());
         let shown = match console.format {
-            Format::Text if kept.is_empty() => "nobody has missed anything that is kept\n".to_owned(),
+            Format::Text if kept.is_empty() => "no hints are pending\n".to_owned(),
             Format::Text => kept.iter().map(|kept| format!("{}\n", kept.words())).collect(),
             Format::Json | Format::Jsonl => {
                 let kept = kept.iter().map(|Kept { lacking, partitions, keepers }| {
@@ -57,21 +58,21 @@ impl Merkle {
         let members = merged.members();
         let (pairs, [bytes, keys]) = (pairs(members), repaired(members));
         let ((oldest, differ), silent) = (compared(members), silent(members));
-        // They may have been the same when they were compared last.
+        // A member with pending hints is behind, even if its last comparison found it equal.
         let behind: Vec<String> = kept(members).iter().map(Kept::words).collect();
         let shown = match console.format {
             Format::Text => {
                 let headline = match (oldest, &differ[..], &silent[..]) {
-                    (_, [_, ..], _) => format!("NOT YET  copies of {} were not found the same", some(&differ)),
+                    (_, [_, ..], _) => format!("NOT YET  replicas on {} were not found equal", some(&differ)),
                     (_, [], [_, ..]) => equal_but_for(&silent),
                     _ if !behind.is_empty() => format!("NOT YET  {}", behind.join("; ")),
-                    (None, [], []) => "ALONE  there is nobody to compare with".to_owned(),
+                    (None, [], []) => "ALONE  there is no other member to compare with".to_owned(),
                     (Some(oldest), [], []) => {
-                        format!("EQUAL  all copies were found the same within the last {}", lasted(oldest))
+                        format!("EQUAL  all replicas were found equal within the last {}", lasted(oldest))
                     }
                 };
-                let spent = format!("{} sent to compare them since the nodes started; ", size(bytes));
-                format!("{}\n{spent}{} keys were lacking somewhere\n", console.verdict(&headline), grouped(keys))
+                let spent = format!("{} sent for anti-entropy since the nodes started; ", size(bytes));
+                format!("{}\n{spent}{} keys repaired\n", console.verdict(&headline), grouped(keys))
             }
             Format::Json | Format::Jsonl => {
                 let pairs = pairs.iter().map(|([one, other], ago)| {

@@ -1,4 +1,4 @@
-//! What nodes report under `/v1/status`, put together and shown.
+//! Merges the nodes' `/v1/status` reports and renders the status screen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::cli::console::Console;
 
 const SCHEMA: &str = "quorate.status/1";
 
-/// One node's report, or several as one.
+/// One node's status report, or the merge of several.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Report {
     pub(super) value: Value,
@@ -33,23 +33,23 @@ impl Report {
         self.value["members"].as_array().map_or(&[], Vec::as_slice)
     }
 
-    /// Name and admin address of each member.
+    /// Returns the name and admin address of each member.
     pub(super) fn admins(&self) -> impl Iterator<Item = (String, String)> + '_ {
         self.members().iter().map(|member| (word(member, "name").to_owned(), word(member, "admin").to_owned()))
     }
 
-    /// Whether whoever reports will never count on the data that it has.
+    /// Returns whether the reporting node is permanently fenced with its current data.
     pub(super) fn is_refused(&self) -> bool {
         self.own()["refused"] == true
     }
 
-    /// What whoever reports says of itself.
+    /// Returns the reporting node's details about itself.
     fn own(&self) -> &Value {
         self.members().iter().map(|member| &member["node"]).find(|node| node.is_object()).unwrap_or(&Value::Null)
     }
 
-    /// How much it knows: a serving node ranks first, then one that has its data, then the one that sees more partitions
-    /// work, then the one that has run for longer.
+    /// Ranks how reliable the report is. Prefers, in order: a node that is serving, one that has its data, one that
+    /// sees more partitions available, and one with a longer uptime.
     fn rank(&self) -> (bool, bool, std::cmp::Reverse<u64>, u64) {
         let node = self.own();
         let lost = self.value["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
@@ -57,9 +57,9 @@ impl Report {
     }
 }
 
-/// The report of whoever knows most, with what each node says of itself.
+/// Takes the highest-ranked report and fills in each node's details from that node's own report.
 pub(super) fn merge(reports: Vec<Report>) -> Report {
-    let best = reports.iter().max_by_key(|report| report.rank()).expect("somebody has answered");
+    let best = reports.iter().max_by_key(|report| report.rank()).expect("there is at least one report");
     let mut merged = best.clone();
     let nodes: BTreeMap<&str, &Value> = reports
         .iter()
@@ -75,9 +75,9 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         let is_harmed = troubles.any(|trouble| trouble.starts_with(TroubleKind::Damaged.label()));
         let name = word(member, "name").to_owned();
         match word(&node, "state") {
-            // It is not counted anyway.
+            // A member that is not up is already counted as unavailable.
             _ if member["state"] != "up" => {}
-            // The others reach it before it counts, and before it has told them that it does not.
+            // The other members can reach a node before it serves, and before it has told them that it does not.
             "starting" => starting.push(name),
             "blank" if name != best.text("seen_by") => blank.push(name),
             _ if is_harmed => harmed.push(name),
@@ -89,18 +89,19 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
         merged.value["verdict"] = "degraded".into();
     }
     if !harmed.is_empty() {
-        count_less(&mut merged.value, &harmed, "cannot read some local copies");
+        count_less(&mut merged.value, &harmed, "cannot read some local data");
     }
     if !starting.is_empty() {
         count_less(&mut merged.value, &starting, if starting.len() == 1 { "is starting" } else { "are starting" });
     }
     if !blank.is_empty() {
-        count_less(&mut merged.value, &blank, if blank.len() == 1 { "stays out" } else { "stay out" });
+        count_less(&mut merged.value, &blank, if blank.len() == 1 { "is fenced" } else { "are fenced" });
     }
     merged
 }
 
-/// Members that the others count as there, though some or all of their copies do not count: of those there is one copy less.
+/// Lowers the failure tolerance and rewrites the summary for members that appear to be up, although some or all of
+/// their replicas do not count toward quorums.
 fn count_less(value: &mut Value, names: &[String], why: &str) {
     let tolerated = number(&value["partitions"], "failures_tolerated");
     let said = value["summary"].as_str().unwrap_or_default();
@@ -108,7 +109,7 @@ fn count_less(value: &mut Value, names: &[String], why: &str) {
     let holds = |clause: &&str| !clause.ends_with("may fail") && (left.is_some() || !clause.starts_with("every key"));
     let before = said.split("; ").filter(holds).collect::<Vec<_>>().join("; ");
     let what = match left {
-        None => "keys of which too few copies are left cannot be read or written at a quorum",
+        None => "keys with too few remaining replicas cannot be read or written at a quorum",
         Some(0) => "no other member may fail",
         Some(1) => "any one other member may fail",
         Some(_) => "some other members may fail",
@@ -121,7 +122,7 @@ fn count_less(value: &mut Value, names: &[String], why: &str) {
     }
 }
 
-/// The one screen.
+/// Renders the status screen.
 pub(super) fn text(report: &Report, console: &Console) -> String {
     let Report { value } = report;
     let verdict = report.text("verdict").to_uppercase();
@@ -148,47 +149,47 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
     lines.extend(undecided(report.members()));
     lines.extend(value["newcomers"].as_array().into_iter().flatten().map(|card| {
         let (name, peer) = (word(card, "name"), word(card, "peer"));
-        format!("{name} at {peer} asks to be let in: quorate cluster add {name}")
+        format!("{name} at {peer} is waiting to be admitted: quorate cluster add {name}")
     }));
     lines.join("\n") + "\n"
 }
 
-/// What members have missed and is kept for them, and whether copies were found the same.
+/// Returns the lines about pending hints and anti-entropy.
 fn copies(members: &[Value]) -> Vec<String> {
     let mut lines: Vec<String> = kept(members).iter().map(Kept::words).collect();
     let (oldest, differ) = compared(members);
-    // Where none was ever found the same they are not compared, or not yet.
+    // If no pair was ever found equal, anti-entropy is disabled or has not run yet.
     if let (Some(oldest), true) = (oldest, lines.is_empty()) {
         lines.push(match differ.is_empty() {
-            true => format!("all copies were found the same within the last {}", lasted(oldest)),
-            false => format!("not found the same yet: copies of {}", some(&differ)),
+            true => format!("all replicas were found equal within the last {}", lasted(oldest)),
+            false => format!("not yet found equal: replicas on {}", some(&differ)),
         });
     }
     lines
 }
 
-/// What to do about a member, if there is something.
+/// Returns advice for a member that needs attention.
 fn advice(member: &Value) -> Option<String> {
     let name = word(member, "name");
     match (word(member, "state"), member["node"].is_object()) {
         ("up", true) => None,
-        // It has hung up, and says why.
+        // It has disconnected from its peers, and its own report gives the reason.
         _ if member["node"]["refused"] == true => None,
         ("up", false) => Some(match word(member, "admin") {
-            "" => format!("{name} is up; to see how it fares, name its admin port with --admin"),
-            admin => format!("{name} is up, and its admin port {admin} does not answer"),
+            "" => format!("{name} is up; to see its details, pass its admin address with --admin"),
+            admin => format!("{name} is up, but its admin address {admin} does not respond"),
         }),
-        // It says so itself.
+        // Its own report already explains this.
         ("blank", true) => None,
-        ("blank", false) => {
-            Some(format!("{name} has lost its data; to give it its place again: quorate cluster replace {name}"))
+        ("blank", false) => Some(format!("{name} has lost its data; to readmit it: quorate cluster replace {name}")),
+        (_, true) => {
+            Some(format!("{name} is running, but the other members cannot reach it: check the network between them"))
         }
-        (_, true) => Some(format!("{name} runs, and the others do not reach it: look at the network between them")),
-        (_, false) => Some(format!("{name} keeps its place: start it again on the same data directory")),
+        (_, false) => Some(format!("{name} is still a member: restart it with the same data directory")),
     }
 }
 
-/// What is not possible while most of those who vote on changes are away.
+/// Returns a warning if no majority of the voters is available, so that the membership cannot be changed.
 fn undecided(members: &[Value]) -> Option<String> {
     let voters = || members.iter().filter(|member| member["votes"] == true);
     let is_there = |voter: &Value| voter["state"] == "up" && voter["node"]["state"] != "blank";
@@ -197,30 +198,41 @@ fn undecided(members: &[Value]) -> Option<String> {
     let is_bootstrapping = members.iter().any(|member| member["node"]["bootstrapping"] == true);
     let survivor = there.iter().copied().chain(members).find(|member| can_recover(member));
     (2 * there.len() <= voters().count() && !away.is_empty() && (survivor.is_some() || !is_bootstrapping)).then(|| {
-        let (away, advice) = (names(&away), "if they are gone for good: quorate cluster recover");
+        let (away, advice) = (names(&away), "if they are permanently lost: quorate cluster recover");
         let by = survivor.map_or("NAME", |voter| word(voter, "name"));
-        format!("nobody can be let in, replaced or removed: most who vote on that are away ({away}); {advice} {by}")
+        format!("members cannot be added, replaced or removed: too many voters are unavailable ({away}); {advice} {by}")
     })
 }
 
-/// Whether `quorate cluster recover` accepts a member: it runs on its own data, perhaps still waiting for a majority after a
-/// restart.
+/// Returns whether `quorate cluster recover` accepts a member: it is running with its own data, possibly still waiting
+/// for a majority after a restart.
 pub(super) fn can_recover(member: &Value) -> bool {
     let node = &member["node"];
     node["state"] == "ready" || node["state"] == "starting" && node["bootstrapping"] != true
 }
 
-/// Members in rows, columns as wide as they need.
+/// Formats the member table, with each column as wide as its content.
 fn table(members: &[Value]) -> Vec<String> {
-    let heads =
-        ["NODE", "STATE", "CLIENTS AT", "KEYS", "DATA", "DISK FREE", "READS/S", "P99", "WRITES/S", "P99", "CLIENTS"];
+    let heads = [
+        "NODE",
+        "STATE",
+        "CLIENT ADDRESS",
+        "KEYS",
+        "DATA",
+        "DISK FREE",
+        "READS/S",
+        "P99",
+        "WRITES/S",
+        "P99",
+        "CLIENTS",
+    ];
     let mut rows: Vec<Vec<String>> = vec![heads.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(row));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..heads.len()).map(width).collect();
     let aligned = rows.iter().map(|row| {
         let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match column {
-            // Words begin together, figures end together.
+            // Left-align text and right-align numbers.
             0..3 => format!("{cell:<width$}"),
             _ => format!("{cell:>width$}"),
         });
@@ -296,9 +308,9 @@ mod tests {
         let merged = merge(vec![cut_off, young, old]);
         assert_eq!((merged.text("summary"), merged.text("verdict")), ("as n2 sees it", "degraded"));
         assert!(merged.members().iter().all(|member| member["node"].is_object()));
-        assert_eq!(advice(&merged.members()[2]).unwrap().split(',').next(), Some("n3 runs"));
+        assert_eq!(advice(&merged.members()[2]).unwrap().split(',').next(), Some("n3 is running"));
         let merged = merge(vec![report("n1", "n3", 0, 5)]);
-        assert!(advice(&merged.members()[2]).unwrap().starts_with("n3 keeps its place"));
+        assert!(advice(&merged.members()[2]).unwrap().starts_with("n3 is still a member"));
     }
 
     #[test]
@@ -319,12 +331,12 @@ mod tests {
         assert_eq!(copies(&quiet), Vec::<String>::new());
         let kept = json!({ "n3": 7 });
         let away = [node("n1", kept.clone(), json!({ "n2": 4_000_000 })), node("n2", kept, json!({ "n1": 9_000_000 }))];
-        assert_eq!(copies(&away), ["n3 has missed writes in 7 partitions; kept by n1, n2"]);
+        assert_eq!(copies(&away), ["n3 has missed writes in 7 partitions; hints held by n1, n2"]);
         let one = node("n1", json!({}), json!({ "n2": 4_000_000 }));
         let two = node("n2", json!({}), json!({ "n1": 9_000_000 }));
-        assert_eq!(copies(&[one.clone(), two.clone()]), ["all copies were found the same within the last 4 s"]);
+        assert_eq!(copies(&[one.clone(), two.clone()]), ["all replicas were found equal within the last 4 s"]);
         let back = [one, two, node("n3", json!({}), json!({}))];
-        assert_eq!(copies(&back), ["not found the same yet: copies of n1 and n3, n2 and n3"]);
+        assert_eq!(copies(&back), ["not yet found equal: replicas on n1 and n3, n2 and n3"]);
     }
 
     #[test]
@@ -341,7 +353,7 @@ mod tests {
             let said = advice(json!({ "state": state })).unwrap();
             assert!(said.contains("(n2, n3)") && said.ends_with("quorate cluster recover n1"), "{said}");
         }
-        // Recovery would refuse a node that does not answer, or that is still bootstrapping.
+        // Recovery would reject a node that does not respond, or that is still bootstrapping.
         assert!(advice(Value::Null).unwrap().ends_with("quorate cluster recover NAME"));
         assert_eq!(advice(json!({ "state": "starting", "bootstrapping": true })), None);
         assert_eq!(undecided(&[member("n1", "up", true), member("n2", "down", false)]), None);
@@ -351,7 +363,7 @@ mod tests {
     fn a_node_in_trouble_is_no_good_news() {
         let mut one = report("n1", "", 0, 5);
         one.value["verdict"] = "ok".into();
-        one.value["members"][0]["node"]["troubles"] = json!(["disk-full: no room"]);
+        one.value["members"][0]["node"]["troubles"] = json!(["disk-full: no space"]);
         assert_eq!(merge(vec![one]).text("verdict"), "degraded");
         assert_eq!(Report::read(b"{\"schema\":\"other\"}"), None);
     }
@@ -377,7 +389,7 @@ mod tests {
         reports[1].value["members"][2]["node"]["state"] = "blank".into();
         let merged = merge(reports);
         let expected =
-            "n2 down; n3 stays out: keys of which too few copies are left cannot be read or written at a quorum";
+            "n2 down; n3 is fenced: keys with too few remaining replicas cannot be read or written at a quorum";
         assert_eq!((merged.text("verdict"), merged.text("summary")), ("fail", expected));
     }
 

@@ -1,4 +1,4 @@
-//! The lines of `quorate cluster status` about settings that differ between members.
+//! Reports settings that differ between members, for `quorate cluster status`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::replica_status::word;
 
-/// One line for each setting that should be equal on all members and is not.
+/// Returns one line for each setting that should be equal on all members but is not.
 pub(super) fn differences(members: &[Value]) -> Vec<String> {
     let mut settings: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for member in members {
@@ -19,8 +19,10 @@ pub(super) fn differences(members: &[Value]) -> Vec<String> {
         let values: Vec<String> =
             values.iter().map(|(value, names)| format!("{value} on {}", names.join(", "))).collect();
         let effect = match key {
-            "timeouts.lease" | "timeouts.election" => "reads of chain keys take an extra round trip until it is equal",
-            _ => "set it to one value, or the result depends on the node that decides",
+            "timeouts.lease" | "timeouts.election" => {
+                "reads of chain keys take an extra round trip until it is equal on all members"
+            }
+            _ => "use the same value on all members, or the behaviour depends on which node makes the decision",
         };
         format!("{key} differs ({}): {effect}", values.join("; "))
     };

@@ -1,7 +1,7 @@
-//! `quorate cluster status`: one question to each node, and one screen.
+//! `quorate cluster status`: queries every node and shows the result on one screen.
 //!
-//! What can be read and written is told by the node that has the best view of it: of two sides of a cut, the one that still
-//! works.
+//! Availability is taken from the node with the best view. During a network partition, that is a node on the side that
+//! still works.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use super::report::{merge, text};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{Ended, Exit};
 
-/// Show who is up, what still works, and how the nodes fare
+/// Show which members are up, which keys are available, and the state of each node
 ///
-/// The first line says what matters. Ends with 0 while every key can be read and written, and with 75 while some cannot.
+/// The first line is a summary. Exits with 0 if every key can be read and written, and with 75 otherwise.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -35,7 +35,7 @@ impl Status {
     }
 }
 
-/// The same screen for whoever knows the admin ports; none while nobody answers.
+/// Renders the status screen for the given admin addresses. Returns `None` if no node responds.
 pub(crate) async fn screen(admin: Vec<String>, console: &Console) -> Option<String> {
     let admins = Admins { admin, token_file: None, timeout: Duration::from_secs(1) };
     let reports = admins.ask_all().await.ok()?;

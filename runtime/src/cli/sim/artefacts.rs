@@ -1,4 +1,4 @@
-//! The files that a sweep leaves: `report.json` for `sim merge`, `junit.xml`, a page for people, and Markdown for GitHub.
+//! The report files of a sweep: `report.json` for `sim merge`, `junit.xml`, an HTML page, and Markdown for GitHub.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,23 +9,23 @@ use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::html::sweep::Picture;
 
-/// The name of the report that can be merged.
+/// File name of the mergeable report.
 pub(super) const REPORT: &str = "report.json";
-/// The name of the page for people.
+/// File name of the HTML report.
 pub(super) const PAGE: &str = "report.html";
-/// The name of the list of failing seeds.
+/// File name of the list of failing seeds.
 pub(super) const FAILURE_LIST: &str = "failures.txt";
-/// Names the file that GitHub Actions shows as the summary of a step.
+/// The environment variable that names the step summary file in GitHub Actions.
 const STEP_SUMMARY: &str = "GITHUB_STEP_SUMMARY";
 
-/// A form of report.
+/// A report format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
-    /// report.json, which `quorate sim merge` adds up
+    /// report.json, which `quorate sim merge` can combine
     Json,
-    /// junit.xml: one case for each property
+    /// junit.xml, with one test case per property
     Junit,
-    /// report.html, with a page of its own for the first failing seeds
+    /// report.html, plus a page for each of the first failing seeds
     Html,
     /// summary.md, appended to $GITHUB_STEP_SUMMARY, and an annotation for each kind of failure
     Github,
@@ -42,22 +42,22 @@ impl Form {
     }
 }
 
-/// All forms.
+/// All report formats.
 pub(super) const ALL: [Form; 4] = [Form::Json, Form::Junit, Form::Html, Form::Github];
 
-/// Whether this is a job of GitHub Actions.
+/// Returns whether the process is running in GitHub Actions.
 pub(super) fn is_github() -> bool {
     std::env::var("GITHUB_ACTIONS").is_ok_and(|set| set == "true")
 }
 
-/// The files that [`write_reports`] writes, and the list of failing seeds.
+/// Returns the files that [`write_reports`] writes, plus the list of failing seeds.
 pub(super) fn report_files(flag: &'static str, folder: &Path, forms: &[Form]) -> Files {
     let names = ALL.into_iter().filter(|form| forms.contains(form)).map(Form::file_name).chain([FAILURE_LIST]);
     let step_summary = std::env::var_os(STEP_SUMMARY).filter(|_| forms.contains(&Form::Github));
     Files::default().writes(flag, names.map(|name| folder.join(name))).writes(STEP_SUMMARY, step_summary)
 }
 
-/// Writes the reports of these forms into a folder.
+/// Writes the reports in the given formats to a directory.
 pub(super) fn write_reports(found: &Picture<'_>, folder: &Path, forms: &[Form]) -> Result<(), Failure> {
     let tally = found.tally;
     if forms.is_empty() {
@@ -88,7 +88,7 @@ pub(super) fn write_reports(found: &Picture<'_>, folder: &Path, forms: &[Form]) 
     Ok(())
 }
 
-/// One annotation, as a workflow command: `::error file=…,title=…::…`.
+/// Formats a GitHub Actions annotation as a workflow command: `::error file=…,title=…::…`.
 pub(super) fn annotation(file: Option<&str>, title: &str, words: &str) -> String {
     let value = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let property = |text: &str| value(text).replace(':', "%3A").replace(',', "%2C");

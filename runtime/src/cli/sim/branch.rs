@@ -1,7 +1,7 @@
-//! `quorate sim branch TRACE@STEP`: other futures of one moment of a run.
+//! `quorate sim branch TRACE@STEP`: runs alternative continuations from one point of a run.
 //!
-//! With `--seeds` the same past has so many futures with other luck; with `--set` one thing is made otherwise, and the
-//! question is whether it still fails.
+//! `--seeds` continues the same prefix once per seed, with different random choices. `--set` applies a change at that
+//! point, to see whether the run still fails.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,35 +21,35 @@ use crate::cli::exit::{Ended, Exit, Failure};
 use crate::cli::files::Files;
 use crate::cli::{panics, units};
 
-/// Futures with other luck, if neither seeds nor changes are named.
+/// The seeds used if neither `--seeds` nor a change is given.
 const SEEDS: Range<u64> = 0..16;
-/// How long a node is down, stands still or is cut off if nothing else is said.
+/// Default duration of a crash, pause, partition or delay, in microseconds.
 const LENGTH: u64 = 100_000;
 
-/// Run other futures of one moment: with other luck, or with one thing changed
+/// Continue a run from a given point with other seeds, or with a change applied
 #[derive(Args, Debug)]
 pub(crate) struct Branch {
-    /// A trace, a snapshot or a seed, and the event or the time to branch at: run.trace.jsonl@812, 0x1b2c@1.5s
+    /// A trace, snapshot or seed, and the event or time to branch at: run.trace.jsonl@812, 0x1b2c@1.5s
     #[arg(value_parser = Point::from_str, value_name = "TRACE@STEP")]
     point: Point,
-    /// What kind of run a seed is; see `quorate sim list`
+    /// Scenario to generate from a seed; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = select::scenario, value_name = "NAME")]
     scenario: Scenario,
-    /// Kinds of faults that a seed may draw
+    /// Kinds of faults that may be generated from a seed
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     faults: Faults,
-    /// Draw chance anew from each of these seeds (16 of them if nothing is changed)
+    /// Continue once with each of these seeds (default: 16 seeds, unless --set applies a change)
     #[arg(long, value_parser = select::seeds, value_name = "A..B")]
     seeds: Option<Range<u64>>,
-    /// Make one thing otherwise: 'drop n4>n3/Store#7', 'delay n4>n3/Store#7 50ms', 'crash n2', 'pause n2 1s', 'cut n2
-    /// 1s', heal. For a seed also what it would draw: nodes=5, ops=200
+    /// Apply a change: 'drop n4>n3/Store#7', 'delay n4>n3/Store#7 50ms', 'crash n2', 'pause n2 1s', 'cut n2 1s', heal.
+    /// For a seed, also override a generated setting: nodes=5, ops=200
     #[arg(long, value_parser = Set::from_str, value_name = "CHANGE")]
     set: Vec<Set>,
     #[command(flatten)]
     file: ResultFile,
 }
 
-/// What `--set` can say here.
+/// A value of `--set`.
 #[derive(Clone, Debug)]
 enum Set {
     Setting(Setting),
@@ -66,7 +66,7 @@ impl FromStr for Set {
     }
 }
 
-/// A moment of a run.
+/// The run and the position to branch at.
 #[derive(Clone, Debug)]
 struct Point {
     subject: Subject,
@@ -76,18 +76,20 @@ struct Point {
 impl FromStr for Point {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let (subject, place) = text.rsplit_once('@').ok_or_else(|| format!("'{text}': write TRACE@STEP"))?;
+        let (subject, place) =
+            text.rsplit_once('@').ok_or_else(|| format!("'{text}' has no position; expected TRACE@STEP"))?;
         Ok(Point { subject: subject.parse()?, place: place.parse()? })
     }
 }
 
-/// One thing made otherwise, as people write it.
+/// Parses a change given with `--set`.
 fn change(text: &str) -> Result<Change, String> {
-    const WRONG: &str = "write 'drop MESSAGE', 'delay MESSAGE 50ms', 'crash n2', 'pause n2 1s', 'cut n2 1s' or 'heal'";
+    const WRONG: &str =
+        "expected 'drop MESSAGE', 'delay MESSAGE 50ms', 'crash n2', 'pause n2 1s', 'cut n2 1s' or 'heal'";
     let words: Vec<&str> = text.split_whitespace().collect();
     let node = |word: &str| {
         let number = word.strip_prefix('n').and_then(|digits| digits.parse().ok()).filter(|number| *number > 0);
-        number.map(NodeId).ok_or_else(|| format!("'{word}' is no node; write n1, n2, ..."))
+        number.map(NodeId).ok_or_else(|| format!("'{word}' is not a node name; expected n1, n2, ..."))
     };
     let length = |word: Option<&&str>| match word {
         Some(word) => units::duration(word).map(|time| time.as_micros() as u64),
@@ -102,11 +104,11 @@ fn change(text: &str) -> Result<Change, String> {
         (Some("pause"), Some(named), 2 | 3) => Ok(Change::Pause(node(named)?, length(words.get(2))?)),
         (Some("cut"), Some(named), 2 | 3) => Ok(Change::Cut(node(named)?, length(words.get(2))?)),
         (Some("heal"), None, 1) => Ok(Change::Heal),
-        _ => Err(format!("'{text}' is no change; {WRONG}")),
+        _ => Err(format!("'{text}' is not a valid change; {WRONG}")),
     }
 }
 
-/// One future: how it differs, and what it came to.
+/// One continuation: how it differs from the original, and its result.
 struct Future {
     words: String,
     report: Report,
@@ -129,7 +131,10 @@ impl Branch {
         walk_to(&mut journey, self.point.place);
         let here = journey.into_session();
         if here.next_moment().is_none() {
-            let error = anyhow::anyhow!("the run is over after {} events: it has no other future there", here.events());
+            let error = anyhow::anyhow!(
+                "the run ends after {} events, so there is nothing to branch from at that point",
+                here.events()
+            );
             return Err(Failure { exit: Exit::NothingRun, error });
         }
         let nodes = here.nodes();
@@ -137,7 +142,7 @@ impl Branch {
             if let Change::Crash(node, _) | Change::Pause(node, _) | Change::Cut(node, _) = change
                 && node.0 > nodes
             {
-                return Err(Failure::usage(format!("this cluster has n1 to n{nodes}")));
+                return Err(Failure::usage(format!("no such node: this cluster has nodes n1 to n{nodes}")));
             }
         }
         let futures = self.futures(&here, &changes)?;
@@ -146,15 +151,16 @@ impl Branch {
             Format::Json | Format::Jsonl => format!("{}\n", object(&here, &futures)),
         };
         console.print(&self.file, &text)?;
-        // The first one is the run as it was.
+        // The first continuation is the unchanged run.
         let fails = futures.iter().skip(1).any(|future| future.report.first().is_some());
         Ok(if fails { Exit::Violation } else { Exit::Ok })
     }
 
-    /// The run as it was, and the others.
+    /// Runs the unchanged continuation, followed by the alternatives.
     ///
     /// # Errors
-    /// A change names a message that is there in none of them: then nothing was changed, and the verdict says nothing.
+    /// Fails if a change names a message that occurs in no continuation. The change would have no effect, so the
+    /// verdict would be meaningless.
     fn futures(&self, here: &Session, changes: &[Change]) -> Result<Vec<Future>, Failure> {
         let named = changes.iter().filter_map(|change| match change {
             Change::Drop(message) | Change::Delay(message, _) => Some(message),
@@ -171,16 +177,16 @@ impl Branch {
         for change in changes {
             let met = match (changed.change(change), change) {
                 (Met::Now, _) => "",
-                (Met::OnItsWay, _) => " (on its way)",
+                (Met::OnItsWay, _) => " (in flight)",
                 (Met::Ahead, Change::Drop(message) | Change::Delay(message, _)) if here.has_sent(message) => {
-                    return Err(nothing(format!("{message} had arrived or was lost by event {}", here.events())));
+                    return Err(nothing(format!("{message} was already delivered or lost by event {}", here.events())));
                 }
                 (Met::Ahead, _) => " (when it is sent)",
             };
             words.push(format!("{}{met}", show(change)));
         }
         let words = words.join(", ");
-        let mut futures = vec![Future { words: "as it was".to_string(), report: end(here.clone()) }];
+        let mut futures = vec![Future { words: "unchanged".to_string(), report: end(here.clone()) }];
         let seeds = self.seeds.clone().unwrap_or(if words.is_empty() { SEEDS } else { 0..0 });
         if self.seeds.is_none() && !words.is_empty() {
             futures.push(Future { words: words.clone(), report: end(changed.clone()) });
@@ -193,13 +199,13 @@ impl Branch {
         }
         match unsent.first() {
             None => Ok(futures),
-            Some(message) => Err(nothing(format!("no {message} is sent from here on"))),
+            Some(message) => Err(nothing(format!("{message} is never sent after this point"))),
         }
     }
 }
 
 fn nothing(why: String) -> Failure {
-    Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("{why}: nothing would be changed") }
+    Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("{why}, so the change would have no effect") }
 }
 
 fn show(change: &Change) -> String {
@@ -213,7 +219,7 @@ fn show(change: &Change) -> String {
     }
 }
 
-/// How many of the other futures broke which property.
+/// Counts the alternative continuations that violated each property.
 fn broken(futures: &[Future]) -> BTreeMap<&'static str, usize> {
     let mut broken = BTreeMap::new();
     for violation in futures.iter().skip(1).filter_map(|future| future.report.first()) {
@@ -224,13 +230,13 @@ fn broken(futures: &[Future]) -> BTreeMap<&'static str, usize> {
 
 fn text(here: &Session, futures: &[Future], console: &Console) -> String {
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
     let now = here.now();
     line(format!("from event {} at {}.{:06}s", here.events(), now / 1_000_000, now % 1_000_000));
     if let Some(next) = here.next_moment() {
         line(format!("next {next}"));
     }
-    // Those that are one, event for event, are told once.
+    // List identical runs only once.
     let mut told: Vec<(&Report, &str, usize)> = Vec::new();
     for Future { words, report } in futures {
         match told.iter_mut().find(|(known, ..)| (known.digest, known.events) == (report.digest, report.events)) {
@@ -240,13 +246,13 @@ fn text(here: &Session, futures: &[Future], console: &Console) -> String {
     }
     let name = |words: &str, more: usize| match more {
         0 => words.to_owned(),
-        more => format!("{words}, and {more} more that are the same"),
+        more => format!("{words}, and {more} more identical"),
     };
     let told: Vec<_> = told.into_iter().map(|(report, words, more)| (report, name(words, more))).collect();
     let widest = told.iter().map(|(_, words)| words.chars().count()).max().unwrap_or(0);
     for (report, words) in told {
         let verdict = match report.first() {
-            Some(violation) => format!("{} broken: {}", violation.property.name(), violation.words),
+            Some(violation) => format!("{} violated: {}", violation.property.name(), violation.words),
             None => "ok".to_string(),
         };
         line(format!("  {words:widest$}  {:>6} events  q:{:016x}  {verdict}", report.events, report.digest));
@@ -255,8 +261,8 @@ fn text(here: &Session, futures: &[Future], console: &Console) -> String {
     let count: usize = broken.values().sum();
     let kinds: Vec<String> = broken.iter().map(|(property, count)| format!("{property} {count}")).collect();
     let last = match count {
-        0 => format!("OK  none of {all} other futures fails"),
-        _ => format!("FAIL  {count} of {all} other futures fail: {}", kinds.join(", ")),
+        0 => format!("OK  none of {all} branches failed"),
+        _ => format!("FAIL  {count} of {all} branches failed: {}", kinds.join(", ")),
     };
     line(console.verdict(&last));
     text

@@ -1,7 +1,7 @@
-//! What a sweep does with the seeds that fail: run again, make smaller, write down, tell.
+//! Handles the failing seeds of a sweep: reruns, shrinks, saves and reports them.
 //!
-//! The first of each kind is told in full, at most three kinds; the others are counted. Every failing seed gets a trace,
-//! up to a bound, and a line in `failures.txt`.
+//! The first failure of each kind is reported in full, for at most three kinds; the others are only counted. Every
+//! failing seed gets a line in `failures.txt` and, up to a limit, a trace file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,32 +22,32 @@ use crate::cli::files::{is_same_file, resolve};
 use crate::cli::{panics, version};
 use crate::html::run::Picture;
 
-/// Kinds of failures that are told in full.
+/// Maximum number of failure kinds reported in full.
 const TOLD_MAX: usize = 3;
-/// Failing seeds whose traces are written.
+/// Maximum number of failing seeds whose traces are written.
 const WRITTEN_MAX: u64 = 1_000;
-/// Failing seeds that are drawn, beside the first of each kind; how large each page may be, and how long to ask what a
-/// failure needs.
+/// Maximum number of HTML pages for failing seeds, not counting the first of each kind. The next two constants limit
+/// the size of each page and the time spent finding a failure's causes.
 const PAGES_MAX: usize = 20;
 const PAGE_BYTES_MAX: u64 = 2_000_000;
 const WHY_MILLIS: u64 = 2_000;
-/// Failing seeds that are run again, each in a process of its own.
+/// Maximum number of failing seeds rerun in a separate process to verify determinism.
 const VERIFIED_MAX: u64 = 1_000;
-/// The files of a failing seed are named with the seed in hexadecimal and one of these.
+/// A failing seed's files are named with the seed in hexadecimal, followed by one of these suffixes.
 const TRACE_SUFFIX: &str = ".trace.jsonl";
 const PAGE_SUFFIX: &str = ".html";
 
 pub(super) struct Failures<'a> {
     run: &'a Run,
     console: &'a Console,
-    /// How many seeds of each kind, and the first of them.
+    /// For each kind of failure, the number of seeds and the first seed.
     kinds: BTreeMap<String, (u64, u64)>,
     lines: Vec<String>,
     count: u64,
     unstable: BTreeSet<u64>,
-    /// The pages of failing runs, by seed.
+    /// The file names of the pages for failing runs, by seed.
     pages: BTreeMap<u64, String>,
-    /// The first error in writing a trace.
+    /// The first error that occurred while verifying a failure or writing its files.
     failed: Option<Failure>,
 }
 
@@ -69,17 +69,17 @@ impl<'a> Failures<'a> {
         self.count
     }
 
-    /// Failing seeds that came out otherwise when run again.
+    /// Returns the failing seeds that gave a different result when rerun.
     pub(super) fn unstable(&self) -> &BTreeSet<u64> {
         &self.unstable
     }
 
-    /// The names of the pages that were drawn of failing runs, by seed.
+    /// Returns the file names of the pages written for failing runs, by seed.
     pub(super) fn pages(&self) -> &BTreeMap<u64, String> {
         &self.pages
     }
 
-    /// A seed has failed. Returns where its trace is, if one was written.
+    /// Handles a failing seed. Returns the path of its trace, if one was written.
     pub(super) fn on(&mut self, plan: &Plan, report: &Report, progress: &Progress) -> Option<PathBuf> {
         self.count += 1;
         let place = panics::place();
@@ -127,7 +127,7 @@ impl<'a> Failures<'a> {
         file
     }
 
-    /// Whether another process comes to the same digest.
+    /// Returns whether a rerun in another process produces the same digest.
     fn is_stable(&self, report: &Report) -> Result<bool, Failure> {
         if self.run.no_verify_determinism || self.count > VERIFIED_MAX {
             return Ok(true);
@@ -161,11 +161,11 @@ impl<'a> Failures<'a> {
         }
     }
 
-    /// Draws a failing run beside its trace, if pages are asked for.
+    /// Writes the HTML page for a failing run next to its trace, if HTML reports are requested.
     fn draw(&mut self, plan: &Plan, report: &Report, trace: Option<&Path>, words: String) {
         let Some(trace) = trace.filter(|_| self.run.forms().contains(&Form::Html)) else { return };
         let name = format!("{:x}{PAGE_SUFFIX}", report.seed);
-        // A run that was made small is asked about soon.
+        // Analyze the causes only for a shrunk run, where that is fast.
         let why = (!words.is_empty()).then(|| why(plan, &WallTime::start(), WHY_MILLIS)).flatten();
         let words = if words.is_empty() {
             let commit = version::short_commit().to_owned();
@@ -188,7 +188,8 @@ impl<'a> Failures<'a> {
         }
     }
 
-    /// Seed, kind, the command that draws it (a list may be merged from several scenarios), and the one for its trace.
+    /// Formats a line of `failures.txt`: the seed, the kind of failure, the command that generates the run (merged
+    /// lists may span scenarios) and the command that replays its trace.
     fn line(&self, report: &Report, file: Option<&Path>) -> String {
         let seed = report.seed;
         let drawn = format!("quorate sim{} --seed {seed:#x}", self.run.selection.flags());
@@ -196,7 +197,8 @@ impl<'a> Failures<'a> {
         format!("{seed:#x}  {}  {drawn}{again}", report.signature().unwrap_or_default())
     }
 
-    /// A failure is a result in text; in machine output its line is the result, and this goes to whoever watches.
+    /// Reports a failure. In text mode it is part of the result on stdout; in JSON modes it goes to stderr, because the
+    /// seed's JSON line is the result.
     fn tell(&self, text: &str, file: Option<&str>) {
         if self.console.format == Format::Text {
             for line in text.lines() {
@@ -209,17 +211,17 @@ impl<'a> Failures<'a> {
             let mut lines = text.lines();
             let (title, words) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().trim());
             let replay = file.map(|file| format!(" — replay: quorate replay {file}")).unwrap_or_default();
-            // A workflow command is read from either stream, and stdout may be a machine's.
+            // GitHub reads workflow commands from both streams, and stdout may carry machine-readable output.
             tell(format_args!("{}\n", annotation(file, title, &format!("{words}{replay}"))));
         }
     }
 
-    /// Writes `failures.txt`, if there is anything to write.
+    /// Writes `failures.txt` if any seed failed.
     pub(super) fn write_list(&mut self) -> Result<(), Failure> {
         if let Some(failure) = self.failed.take() {
             return Err(failure);
         }
-        // A single seed is mostly one of a list: that stays.
+        // A single seed is usually taken from an existing list, so do not overwrite that list.
         if self.lines.is_empty() || self.run.seed.is_some() {
             return Ok(());
         }
@@ -228,7 +230,7 @@ impl<'a> Failures<'a> {
         std::fs::write(self.run.out.join(FAILURE_LIST), self.lines.join("\n") + "\n").or_exit(Exit::Io)
     }
 
-    /// Tells how many more there were of each kind.
+    /// Prints the number of additional failures of each kind.
     pub(super) fn print_rest(&self, console: &Console) {
         if console.format != Format::Text {
             return;
@@ -241,14 +243,14 @@ impl<'a> Failures<'a> {
     }
 }
 
-/// The trace or page of a seed that the sweep would write to the same file as `path`, if that seed fails.
+/// Returns the trace or page file that the sweep would write over `path` if the corresponding seed failed.
 pub(super) fn seed_file_at(run: &Run, path: &Path) -> Option<PathBuf> {
     let has_pages = run.forms().contains(&Form::Html);
     let is_seed_file = |name: &str| {
         let stem = name.strip_suffix(TRACE_SUFFIX).or_else(|| name.strip_suffix(PAGE_SUFFIX).filter(|_| has_pages));
         stem.and_then(|stem| u64::from_str_radix(stem, 16).ok()).is_some_and(|seed| run.range().contains(&seed))
     };
-    // Files from an earlier sweep may be links to `path`. A folder that cannot be listed is taken as empty.
+    // Files from an earlier sweep may be links to `path`. A directory that cannot be listed is treated as empty.
     let existing = std::fs::read_dir(&run.out).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let names = existing.chain(resolve(path).file_name().map(ToOwned::to_owned));
     names

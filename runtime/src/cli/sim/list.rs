@@ -1,4 +1,4 @@
-//! `quorate sim list`: what there is to choose from, and what is judged.
+//! `quorate sim list`: lists the available scenarios and faults, and the properties that are checked.
 
 use std::fmt::Write;
 
@@ -29,16 +29,16 @@ impl List {
 
 fn text() -> String {
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
     line("scenarios".to_string());
     for scenario in Scenario::ALL {
         line(format!("  {:<14} {}", scenario.name(), scenario.about()));
     }
-    line("\nproperties judged in every run".to_string());
+    line("\nproperties checked in every run".to_string());
     for row in Property::ALL.chunks(6) {
         line(format!("  {}", row.iter().map(|property| property.name()).collect::<Vec<_>>().join(", ")));
     }
-    line(format!("\nlevels that requests draw\n  {}", levels().join(", ")));
+    line(format!("\nconsistency levels used by requests\n  {}", levels().join(", ")));
     line("\nkinds of faults (--faults)".to_string());
     for row in FaultKind::ALL.chunks(10) {
         line(format!("  {}", row.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ")));
@@ -61,7 +61,7 @@ fn object() -> String {
     format!("{object}\n")
 }
 
-/// As traces name them.
+/// Returns the consistency levels under the names that traces use.
 fn levels() -> Vec<String> {
     let name = |level| json!(level).as_str().map(str::to_owned);
     Level::ALL.iter().map(|level| name(*level).unwrap_or_else(|| "homes".to_owned())).collect()

@@ -1,4 +1,4 @@
-//! `quorate sim merge DIR…`: the shards of one sweep, added up to what the whole would have said.
+//! `quorate sim merge DIR…`: combines the reports of a sweep's shards into the report of the whole sweep.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,13 +12,13 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::units::{self, grouped};
 use crate::html::sweep::Picture;
 
-/// Add up the reports of a sweep's shards
+/// Merge the reports of a sharded sweep
 #[derive(Args, Debug)]
 pub(crate) struct Merge {
-    /// Folders that `quorate sim --shard I/N --report json --out DIR` wrote, or their report.json
+    /// Directories written by `quorate sim --shard I/N --report json --out DIR`, or their report.json files
     #[arg(required = true, value_name = "DIR")]
     parts: Vec<PathBuf>,
-    /// The folder for the whole: report.json, junit.xml, report.html, summary.md and failures.txt
+    /// Output directory for the merged report.json, junit.xml, report.html, summary.md and failures.txt
     #[arg(short, long, value_name = "DIR")]
     output: PathBuf,
 }
@@ -45,16 +45,16 @@ impl Merge {
                 None => merged = Some(tally),
                 Some(merged) => merged.add(&tally).map_err(fits)?,
             }
-            // Absent where nothing failed.
+            // A shard without failures has no list.
             if let Ok(list) = std::fs::read_to_string(file.with_file_name(FAILURE_LIST)) {
                 failures.extend(list.lines().map(str::to_string));
             }
         }
-        let merged = merged.expect("at least one part was named");
+        let merged = merged.expect("at least one shard was given");
         let missing = merged.missing();
         if !missing.is_empty() {
             let names: Vec<String> = missing.iter().map(|part| format!("{part}/{}", merged.swept.shards)).collect();
-            let error = anyhow::anyhow!("these shards are missing: {}", names.join(" "));
+            let error = anyhow::anyhow!("missing shards: {}", names.join(" "));
             return Err(Failure { exit: Exit::Unknown, error });
         }
         let whole = merged.whole();
@@ -109,7 +109,7 @@ fn text(whole: &Tally, parts: usize) -> String {
     let seeds = units::seeds(whole.seeds);
     let last = match (exit(whole), whole.failures().count()) {
         (Exit::Diverged, _) => {
-            format!("NONDETERMINISTIC  {} of {seeds} came out otherwise the second time", whole.diverged.len())
+            format!("NONDETERMINISTIC  {} of {seeds} gave a different result when rerun", whole.diverged.len())
         }
         (Exit::Ok, _) => format!("OK  {seeds}, 0 violations"),
         (_, 0) => format!("UNKNOWN  0 violations in {seeds}, {} without a verdict", whole.bad.len()),

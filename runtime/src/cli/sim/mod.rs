@@ -1,5 +1,6 @@
-//! `quorate sim`: many seeds, each a whole cluster in one thread, each judged. And `sim list`, `sim shrink`, `sim branch`,
-//! `sim merge`.
+//! `quorate sim`: runs many seeds, each simulating a whole cluster on one thread, and checks each run.
+//!
+//! The subcommands are `sim list`, `sim shrink`, `sim branch` and `sim merge`.
 
 mod artefacts;
 mod branch;
@@ -24,7 +25,7 @@ use super::units;
 use artefacts::Form;
 use select::Selection;
 
-/// Simulate: run seeds, judge each, and make what fails small
+/// Simulate a cluster for a range of seeds, check each run, and shrink the failures
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Sim {
@@ -44,43 +45,43 @@ enum SimCommand {
     Digests(verify::Digests),
 }
 
-/// Flags of a sweep.
+/// The flags of a sweep.
 #[derive(Args, Debug)]
 pub(crate) struct Run {
     #[command(flatten)]
     selection: Selection,
-    /// One seed, decimal or 0x hexadecimal
+    /// Run a single seed, in decimal or 0x hexadecimal
     #[arg(long, value_parser = select::seed, conflicts_with = "seeds", value_name = "SEED")]
     seed: Option<u64>,
-    /// Seeds from A to before B
+    /// Range of seeds, from A up to but excluding B
     #[arg(long, default_value = "0..200", value_parser = select::seeds, value_name = "A..B")]
     seeds: Range<u64>,
-    /// Every N-th seed from the I-th on, counted from 0; by default what a Slurm array or a Kubernetes indexed job
-    /// (with QUORATE_SHARDS) says, else 0/1
+    /// Run every N-th seed, starting at offset I (from 0); defaults to the index in a Slurm array or a Kubernetes
+    /// indexed job (with QUORATE_SHARDS), otherwise 0/1
     #[arg(long, value_parser = shard, value_name = "I/N")]
     shard: Option<(u64, u64)>,
-    /// Seeds at once; as many as there are cores by default
+    /// Number of seeds to run in parallel; defaults to the number of cores
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..), value_name = "N")]
     jobs: Option<u16>,
-    /// End after this long; seeds that are not done by then are not counted
+    /// Stop after this time; unfinished seeds are not counted
     #[arg(long, value_parser = units::duration, value_name = "TIME")]
     time: Option<Duration>,
-    /// End after so many failing seeds
+    /// Stop after this number of failing seeds
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     fail_fast: Option<u64>,
-    /// How long to make each of the first failures smaller
+    /// Time to spend on shrinking each of the first failures
     #[arg(long, default_value = "10s", value_parser = units::duration, value_name = "TIME")]
     shrink: Duration,
-    /// Where traces of failures, failures.txt and reports go
+    /// Directory for failure traces, failures.txt and reports
     #[arg(long, default_value = "target/quorate/sim", value_name = "DIR")]
     out: PathBuf,
-    /// Reports to write there; github by itself where GITHUB_ACTIONS is true
+    /// Report formats to write to --out; github is added automatically if GITHUB_ACTIONS is true
     #[arg(long, value_delimiter = ',', value_enum, value_name = "LIST")]
     report: Vec<Form>,
-    /// Fail if a kind of fault that was planned never began
+    /// Fail if a planned kind of fault never fired
     #[arg(long)]
     require_coverage: bool,
-    /// Do not run a share of the seeds, and all that fail, again in another process
+    /// Skip the determinism check, which reruns a sample of the seeds and all failing seeds in another process
     #[arg(long)]
     no_verify_determinism: bool,
     #[command(flatten)]
@@ -93,7 +94,7 @@ impl Sim {
             None => {
                 let shard = match (self.run.shard, self.run.seed) {
                     (Some(shard), _) => shard,
-                    // One seed is asked for by somebody who means it, not by an array of jobs.
+                    // A single seed is an explicit request, so the shard of a job array does not apply.
                     (None, Some(_)) => (0, 1),
                     (None, None) => shard_of(&|name| std::env::var(name).ok()).map_err(Failure::usage)?,
                 };
@@ -117,14 +118,14 @@ impl Run {
         self.shard.unwrap_or((0, 1))
     }
 
-    /// How many seeds that is.
+    /// Returns the number of seeds in this shard.
     fn count(&self) -> u64 {
         let (range, (at, of)) = (self.range(), self.shard());
         let from = range.start.saturating_add(at);
         range.end.saturating_sub(from).div_ceil(of)
     }
 
-    /// The forms of report that are asked for, by flag or by surroundings.
+    /// Returns the report formats requested by flag or by the environment.
     fn forms(&self) -> Vec<Form> {
         let mut forms = self.report.clone();
         if artefacts::is_github() && !forms.contains(&Form::Github) {
@@ -139,14 +140,15 @@ impl Run {
     }
 }
 
-/// `0/4`.
+/// Parses a shard such as `0/4`.
 fn shard(text: &str) -> Result<(u64, u64), String> {
     let parsed = text.split_once('/').and_then(|(at, of)| Some((at.parse().ok()?, of.parse().ok()?)));
     let fits = parsed.filter(|(at, of)| at < of);
-    fits.ok_or_else(|| format!("'{text}' is no shard; write 0/4 to 3/4"))
+    fits.ok_or_else(|| format!("'{text}' is not a valid shard; expected I/N with I less than N, such as 0/4 to 3/4"))
 }
 
-/// The shard that an array of jobs gives to this one: Slurm's variables, or Kubernetes' with `QUORATE_SHARDS`.
+/// Returns the shard assigned by a job array, from Slurm's variables or from Kubernetes' together with
+/// `QUORATE_SHARDS`.
 fn shard_of(variable: &dyn Fn(&str) -> Option<String>) -> Result<(u64, u64), String> {
     let number = |name: &str| match variable(name).filter(|value| !value.is_empty()) {
         None => Ok(None),
@@ -162,10 +164,14 @@ fn shard_of(variable: &dyn Fn(&str) -> Option<String>) -> Result<(u64, u64), Str
         (_, Some(index), Some(count)) => (index, count),
         _ => return Ok((0, 1)),
     };
-    if at < of { Ok((at, of)) } else { Err(format!("the job array says that this is shard {at} of {of}")) }
+    if at < of {
+        Ok((at, of))
+    } else {
+        Err(format!("invalid shard {at} of {of} from the job array: the index must be less than the count"))
+    }
 }
 
-/// Wall time for the simulator's budgets.
+/// A wall-clock stopwatch for the simulator's time budgets.
 #[derive(Debug)]
 pub(crate) struct WallTime(std::time::Instant);
 

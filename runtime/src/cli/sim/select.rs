@@ -1,4 +1,4 @@
-//! What is run: a scenario with its settings, and a seed or a trace of it.
+//! Selects what to run: a scenario with its settings, and a seed or a trace.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,28 +13,28 @@ use crate::cli::console::Console;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::snapshot;
 
-/// What is drawn from a seed.
+/// The options that control how a run is generated from a seed.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Selection {
-    /// What kind of run; see `quorate sim list`
+    /// Scenario to run; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = scenario, value_name = "NAME")]
     pub(crate) scenario: Scenario,
-    /// Kinds of faults, separated by commas: all, none, or names and groups of `quorate sim list`
+    /// Comma-separated kinds of faults: all, none, or names and groups from `quorate sim list`
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     pub(crate) faults: Faults,
-    /// Settles what the seed would draw: nodes=5, ops=200
+    /// Override a setting that the seed would otherwise choose: nodes=5, ops=200
     #[arg(long, value_parser = Setting::from_str, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<Setting>,
 }
 
-/// The kinds that are on, and the words that chose them.
+/// The enabled kinds of faults, and the `--faults` argument that selected them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Faults {
     pub(crate) kinds: Vec<FaultKind>,
     pub(crate) words: String,
 }
 
-/// Words for several kinds at once.
+/// Named groups of fault kinds.
 pub(crate) const GROUPS: [(&str, &[FaultKind]); 4] = [
     (
         "network",
@@ -81,7 +81,7 @@ impl FromStr for Faults {
                 ("none", ..) => {}
                 (_, Some((_, group)), _) => kinds.extend(*group),
                 (_, None, Some(kind)) => kinds.push(kind),
-                (_, None, None) => return Err(format!("'{word}' is no kind of fault; see: quorate sim list")),
+                (_, None, None) => return Err(format!("unknown kind of fault '{word}'; see: quorate sim list")),
             }
         }
         kinds.sort_unstable_by_key(|kind| *kind as usize);
@@ -90,7 +90,7 @@ impl FromStr for Faults {
     }
 }
 
-/// One `--set`.
+/// A value of `--set`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setting {
     Nodes(u32),
@@ -103,14 +103,14 @@ impl FromStr for Setting {
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |value: &str, range: Range<u32>| {
             let number = value.parse().ok().filter(|number| range.contains(number));
-            number.ok_or_else(|| format!("'{value}' must be {} to {}", range.start, range.end - 1))
+            number.ok_or_else(|| format!("'{value}' must be a number from {} to {}", range.start, range.end - 1))
         };
         match text.split_once('=') {
             Some(("nodes", value)) => number(value, 1..101).map(Setting::Nodes),
             Some(("ops", value)) => number(value, 1..100_001).map(Setting::Ops),
             Some(("leases", "on")) => Ok(Setting::Leases(true)),
             Some(("leases", "off")) => Ok(Setting::Leases(false)),
-            Some(_) | None => Err(format!("'{text}' cannot be set; nodes=N, ops=N and leases=on|off can")),
+            Some(_) | None => Err(format!("unknown setting '{text}'; expected nodes=N, ops=N or leases=on|off")),
         }
     }
 }
@@ -126,10 +126,10 @@ impl std::fmt::Display for Setting {
     }
 }
 
-/// A scenario by its name.
+/// Parses a scenario name.
 pub(super) fn scenario(name: &str) -> Result<Scenario, String> {
     let known = || Scenario::ALL.map(Scenario::name).join(", ");
-    Scenario::from_name(name).ok_or_else(|| format!("there is no scenario '{name}'; there are {}", known()))
+    Scenario::from_name(name).ok_or_else(|| format!("unknown scenario '{name}'; the scenarios are {}", known()))
 }
 
 impl Selection {
@@ -145,7 +145,7 @@ impl Selection {
         options
     }
 
-    /// The flags that make the same choice again.
+    /// Returns the command-line flags that reproduce this selection.
     pub(crate) fn flags(&self) -> String {
         let mut flags = String::new();
         if self.scenario != Scenario::default() {
@@ -160,7 +160,7 @@ impl Selection {
         flags
     }
 
-    /// The plan of a trace file, or of a seed; and the trace if it was one.
+    /// Loads the plan from a trace file or generates it from a seed. Also returns the trace, if there is one.
     pub(crate) fn plan(&self, subject: &Subject) -> Result<(Plan, Option<PlanTrace>), Failure> {
         match subject {
             Subject::Seed(seed) => Ok((draw(*seed, &self.options()), None)),
@@ -173,7 +173,8 @@ impl Selection {
 }
 
 impl Selection {
-    /// The beginning of a run, or where a snapshot was taken; and the trace if it was one.
+    /// Returns a session at the start of the run, or at the saved event for a snapshot. Also returns the trace, if
+    /// there is one.
     pub(crate) fn begin(&self, subject: &Subject, console: &Console) -> Result<(Session, Option<PlanTrace>), Failure> {
         if let Subject::File(file) = subject
             && file.extension().is_some_and(|extension| extension == "snap")
@@ -190,7 +191,7 @@ pub(crate) fn load(file: &Path) -> Result<PlanTrace, Failure> {
     PlanTrace::load(file).map_err(|error| Failure { exit: exit_of(&error), error: error.into() })
 }
 
-/// What a trace that cannot be read means.
+/// Returns the exit code for a trace that cannot be read.
 pub(crate) fn exit_of(error: &TraceError) -> Exit {
     match error {
         TraceError::File { .. } => Exit::Io,
@@ -199,7 +200,7 @@ pub(crate) fn exit_of(error: &TraceError) -> Exit {
     }
 }
 
-/// `0x1b2c`, `42`, or a file.
+/// The run to operate on: a seed such as `0x1b2c` or `42`, or a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Seed(u64),
@@ -231,11 +232,11 @@ impl std::fmt::Display for Subject {
     }
 }
 
-/// A seed, decimal or hexadecimal.
+/// Parses a decimal or hexadecimal seed.
 pub(crate) fn seed(text: &str) -> Result<u64, String> {
-    // Seeds are chosen from one to before another.
+    // Seed ranges exclude their end, so `u64::MAX` cannot be part of one.
     match number(text)? {
-        u64::MAX => Err(format!("'{text}' is one too many: the last seed is {:#x}", u64::MAX - 1)),
+        u64::MAX => Err(format!("'{text}' is out of range: the largest seed is {:#x}", u64::MAX - 1)),
         seed => Ok(seed),
     }
 }
@@ -245,12 +246,14 @@ fn number(text: &str) -> Result<u64, String> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => text.parse(),
     };
-    parsed.map_err(|_| format!("'{text}' is no seed; write 42 or 0x1b2c"))
+    parsed.map_err(|_| format!("'{text}' is not a seed; expected a number such as 42 or 0x1b2c"))
 }
 
-/// `0..200`: the end is not part of it.
+/// Parses a range of seeds such as `0..200`. The end is exclusive.
 pub(crate) fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let (start, end) = text.split_once("..").ok_or_else(|| format!("'{text}': write seeds as 0..200"))?;
+    let (start, end) = text
+        .split_once("..")
+        .ok_or_else(|| format!("'{text}' is not a range of seeds; expected a range such as 0..200"))?;
     Ok(seed(start)?..number(end)?)
 }
 
@@ -265,7 +268,7 @@ mod tests {
         assert_eq!("a.trace.jsonl".parse(), Ok(Subject::File("a.trace.jsonl".into())));
         assert_eq!(seeds("10..0x20"), Ok(10..32));
         assert_eq!(seeds("1..0xffffffffffffffff"), Ok(1..u64::MAX));
-        assert!(seed("0xffffffffffffffff").unwrap_err().ends_with("the last seed is 0xfffffffffffffffe"));
+        assert!(seed("0xffffffffffffffff").unwrap_err().ends_with("the largest seed is 0xfffffffffffffffe"));
         for text in ["", "10", "a..b", "1..-2"] {
             assert!(seeds(text).is_err(), "{text}");
         }

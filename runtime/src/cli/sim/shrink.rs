@@ -1,4 +1,4 @@
-//! `quorate sim shrink TRACE|SEED`: what is left is what it takes.
+//! `quorate sim shrink TRACE|SEED`: reduces a failing run to the operations and faults that the failure needs.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::files::Files;
 use crate::cli::{panics, units, version};
 
-/// Make a failing run small
+/// Shrink a failing run to a minimal trace
 #[derive(Args, Debug)]
 pub(crate) struct Shrink {
     /// A trace, or a seed
@@ -25,10 +25,10 @@ pub(crate) struct Shrink {
     subject: Subject,
     #[command(flatten)]
     selection: Selection,
-    /// How long to try
+    /// Time limit for shrinking
     #[arg(long, default_value = "60s", value_parser = units::duration, value_name = "TIME")]
     time: Duration,
-    /// Where the small trace goes
+    /// Output file for the shrunk trace
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -48,7 +48,7 @@ impl Shrink {
             .unwrap_or_else(|| PathBuf::from("target/quorate/sim").join(format!("{name}.trace.jsonl")));
         Files::default().reads(self.subject.file()).writes("--output", [&file]).check()?;
         let Some(small) = shrink(&plan, &WallTime::start(), self.time.as_millis() as u64) else {
-            let error = anyhow::anyhow!("this run does not fail; there is nothing to make small");
+            let error = anyhow::anyhow!("this run does not fail, so there is nothing to shrink");
             return Err(Failure { exit: Exit::NothingRun, error });
         };
         let origin = Origin {
@@ -66,10 +66,10 @@ impl Shrink {
                     trace_file: file.display().to_string(),
                     ..Circumstances::default()
                 };
-                let why = if small.out_of_time { "time ran out" } else { "nothing more can be taken out" };
+                let why = if small.out_of_time { "time limit reached" } else { "nothing more can be removed" };
                 let from = (plan.ops.len(), plan.faults.len());
                 format!(
-                    "{}from {} operations and {} faults to {} and {} in {} runs; {why}\n",
+                    "{}shrunk from {} operations and {} faults to {} and {} in {} runs; {why}\n",
                     block(&small.plan, &small.report, &about),
                     from.0,
                     from.1,

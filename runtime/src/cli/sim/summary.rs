@@ -1,4 +1,4 @@
-//! What a sweep says at its beginning and its end.
+//! The header and the final summary of a sweep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -15,19 +15,19 @@ use crate::cli::console::{Console, Format, print_line};
 use crate::cli::units::{self, grouped, show};
 use crate::cli::version;
 
-/// Everything the end of a sweep tells.
+/// The results reported at the end of a sweep.
 pub(super) struct Findings<'a> {
     pub(super) summary: &'a Summary,
-    /// Seeds that came out otherwise when run again.
+    /// The seeds that gave a different result when rerun.
     pub(super) diverged: &'a BTreeSet<u64>,
-    /// How many seeds were run twice.
+    /// The number of seeds that were run twice.
     pub(super) verified: u64,
     pub(super) took: Duration,
-    /// Kinds of faults that never began and rare branches that were never taken, where that counts.
+    /// With `--require-coverage`: the kinds of faults that never fired and the coverage points never reached.
     pub(super) uncovered: Vec<&'static str>,
 }
 
-/// The first line.
+/// Prints the header line.
 pub(super) fn head(run: &Run, console: &Console) {
     if console.quiet {
         return;
@@ -58,7 +58,7 @@ pub(super) fn render(run: &Run, console: &Console, findings: &Findings<'_>) -> S
     }
 }
 
-/// How many seeds broke each property first.
+/// Counts the failing seeds by the first property that they violated.
 fn broken(summary: &Summary) -> BTreeMap<&str, u64> {
     let mut broken = BTreeMap::new();
     for signature in summary.bad.iter().filter_map(|result| result.signature.as_deref()) {
@@ -67,18 +67,18 @@ fn broken(summary: &Summary) -> BTreeMap<&str, u64> {
     broken
 }
 
-/// The end of a sweep in words; `each` names every promise, fault and branch.
+/// Formats the summary as text. `verbose` lists every property, fault and coverage point.
 pub(super) fn text(run: &Run, each: bool, findings: &Findings<'_>) -> String {
     let Findings { summary, took, .. } = findings;
     if summary.seeds == 0 {
         return last_line(run, findings) + "\n";
     }
     let mut text = String::new();
-    let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
+    let mut line = |words: String| writeln!(text, "{words}").expect("writing to a String cannot fail");
     let seconds = took.as_secs_f64().max(1e-3);
     let sim = Duration::from_micros(summary.sim_time);
     line(format!(
-        " {}/{} seeds in {}, {} a second · {} events · {} operations",
+        " {}/{} seeds in {}, {} per second · {} events · {} operations",
         grouped(summary.seeds),
         grouped(run.count()),
         show(*took),
@@ -97,9 +97,9 @@ pub(super) fn text(run: &Run, each: bool, findings: &Findings<'_>) -> String {
     ));
     let never = summary.audit.never_fired();
     if !never.is_empty() {
-        line(format!(" planned faults that never began: {}", names(&never)));
+        line(format!(" planned faults that never fired: {}", names(&never)));
     }
-    let more = if each { "" } else { " (-v: each)" };
+    let more = if each { "" } else { " (-v for details)" };
     line(format!(" {} · {} · {}{more}", properties(summary), faults(summary), coverage(summary)));
     if each {
         details(summary).into_iter().for_each(&mut line);
@@ -111,14 +111,14 @@ pub(super) fn text(run: &Run, each: bool, findings: &Findings<'_>) -> String {
 fn properties(summary: &Summary) -> String {
     let broken = broken(summary);
     let hold = Property::ALL.len() - broken.len();
-    let broken: Vec<String> = broken.iter().map(|(name, seeds)| format!("{name} BROKEN in {seeds}")).collect();
+    let broken: Vec<String> = broken.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
     [broken, vec![format!("{hold} properties hold{}", until_deceived(summary))]].concat().join(", ")
 }
 
-/// What is said behind promises that a lying disk has excused.
+/// Returns a qualifier for properties that were not checked after a disk silently lost synced data.
 fn until_deceived(summary: &Summary) -> String {
     let seeds = summary.audit.marks().get(quorate_sim::DECEIVED).map(|seeds| counted(*seeds as usize, "seed"));
-    seeds.map(|seeds| format!(" (in {seeds} until a disk had lied unnoticed)")).unwrap_or_default()
+    seeds.map(|seeds| format!(" (in {seeds}, only until a disk silently lost synced data)")).unwrap_or_default()
 }
 
 fn faults(summary: &Summary) -> String {
@@ -128,17 +128,20 @@ fn faults(summary: &Summary) -> String {
     if kinds == 0 {
         "no faults".to_owned()
     } else {
-        format!("{} of faults mattered {} times", counted(kinds, "kind"), grouped(mattered))
+        format!("{} of faults had an effect {} times", counted(kinds, "kind"), grouped(mattered))
     }
 }
 
 fn coverage(summary: &Summary) -> String {
     let known = quorate_sim::Audit::all_marks().count();
     let situations = grouped(summary.audit.situations().values().sum());
-    format!("{} of {known} rare branches in {situations} situations", known - summary.audit.never_reached().len())
+    format!(
+        "{} of {known} coverage points reached in {situations} situations",
+        known - summary.audit.never_reached().len()
+    )
 }
 
-/// A line for each property, kind of fault and rare branch.
+/// Returns one line per property, kind of fault and coverage point.
 fn details(summary: &Summary) -> Vec<String> {
     let broken = broken(summary);
     let properties = Property::ALL.iter().map(|property| match broken.get(property.name()) {
@@ -146,18 +149,18 @@ fn details(summary: &Summary) -> Vec<String> {
             format!("  property  {} holds{}", property.name(), until_deceived(summary))
         }
         None => format!("  property  {} holds", property.name()),
-        Some(seeds) => format!("  property  {} BROKEN in {seeds}", property.name()),
+        Some(seeds) => format!("  property  {} VIOLATED in {seeds}", property.name()),
     });
     let planned = summary.audit.kinds().filter(|(_, count)| count.planned > 0);
     let faults = planned.map(|(kind, count)| {
         let (fired, mattered) = (grouped(count.fired), grouped(count.mattered));
-        format!("  fault     {:<14}{fired:>9} began {mattered:>9} mattered", kind.name())
+        format!("  fault     {:<14}{fired:>9} fired {mattered:>9} had an effect", kind.name())
     });
-    let never = summary.audit.never_reached().into_iter().map(|mark| format!("  branch        never  {mark}"));
+    let never = summary.audit.never_reached().into_iter().map(|mark| format!("  coverage      never  {mark}"));
     let (marks, situations) = (summary.audit.marks(), summary.audit.situations());
     let marks = marks.iter().map(|(mark, count)| match situations[mark] {
-        0 => format!("  branch    {:>9}  {mark}", grouped(*count)),
-        some => format!("  branch    {:>9}  {mark} ({})", grouped(*count), counted(some as usize, "situation")),
+        0 => format!("  coverage  {:>9}  {mark}", grouped(*count)),
+        some => format!("  coverage  {:>9}  {mark} ({})", grouped(*count), counted(some as usize, "situation")),
     });
     properties.chain(faults).chain(never).chain(marks).collect()
 }
@@ -173,7 +176,7 @@ fn last_line(run: &Run, findings: &Findings<'_>) -> String {
     if !diverged.is_empty() {
         let of = diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>().join(" ");
         let count = diverged.len();
-        return format!("NONDETERMINISTIC  {count} of {seeds} came out otherwise the second time: {of}{interrupted}");
+        return format!("NONDETERMINISTIC  {count} of {seeds} gave a different result when rerun: {of}{interrupted}");
     }
     if failures > 0 {
         let plural = if failures == 1 { "violation" } else { "violations" };
@@ -184,10 +187,10 @@ fn last_line(run: &Run, findings: &Findings<'_>) -> String {
         return format!("FAIL  {failures} {plural} in {seeds} (seed list: {}){interrupted}", list.display());
     }
     if !uncovered.is_empty() {
-        return format!("FAIL  0 violations in {seeds}, but these never came about: {}", uncovered.join(", "));
+        return format!("FAIL  0 violations in {seeds}, but these were never reached: {}", uncovered.join(", "));
     }
     match summary.bad.len() {
-        0 if summary.seeds == 0 => format!("UNKNOWN  no seed was run to its end{interrupted}"),
+        0 if summary.seeds == 0 => format!("UNKNOWN  no seed ran to completion{interrupted}"),
         0 => format!("OK  {seeds}, 0 violations{interrupted}"),
         unknown => format!("UNKNOWN  0 violations in {seeds}, {unknown} without a verdict{interrupted}"),
     }

@@ -1,4 +1,5 @@
-//! One sweep: seeds on all cores, failures told the moment they are found, a summary at the end.
+//! Runs a sweep: simulates seeds on all cores, reports each failure as soon as it is found, and prints a summary at the
+//! end.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,33 +19,33 @@ use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::{panics, units, version};
 use crate::html::sweep::{Costs, Picture};
 
-/// Of so many seeds one is run twice; failing seeds always are.
+/// One in this many seeds is run twice to verify determinism. Failing seeds are always rerun.
 const VERIFIED_ONE_IN: u64 = 20;
-/// Seeds whose two runs are walked through, to name where they part.
+/// Maximum number of nondeterministic seeds for which the point of divergence is located and reported.
 const TOLD_MAX: usize = 2;
 
-/// What the threads of a sweep share.
+/// The state shared by a sweep's threads.
 struct Watch<'a> {
     progress: Progress,
     failures: Failures<'a>,
     out: Box<dyn std::io::Write + Send>,
     written: std::io::Result<()>,
     costs: Costs,
-    /// Digests of the seeds that will be run again.
+    /// The digests of the seeds that will be rerun.
     to_verify: BTreeMap<u64, u64>,
     done: u64,
 }
 
 pub(super) fn run(run: &Run, console: &Console) -> Ended {
     if run.count() == 0 {
-        return Err(Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("no seed was selected") });
+        return Err(Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("no seeds selected") });
     }
     report_files("--out", &run.out, &run.forms())
         .writes("--out", run.file.output.as_deref().and_then(|output| seed_file_at(run, output)))
         .writes("--output", &run.file.output)
         .check()?;
     panics::quiet();
-    // Time that is over ends the sweep; a signal ends the proof behind it, too.
+    // The time limit stops only the sweep; a signal also stops the determinism check that follows it.
     let (interrupted, terminated) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&interrupted)).or_exit(Exit::Io)?;
@@ -73,14 +74,14 @@ pub(super) fn run(run: &Run, console: &Console) -> Ended {
     };
     let is_out_of_time = || run.time.is_some_and(|time| started.elapsed() >= time);
     let summary = sweep(&sweep_options, &|| is_out_of_time() || interrupted.load(Ordering::Relaxed), &|news| {
-        watch.lock().expect("a watcher does not panic").on(&news, console, started);
+        watch.lock().expect("no thread panics while holding the sweep state").on(&news, console, started);
     });
     let stopped = match (interrupted.load(Ordering::Relaxed), terminated.load(Ordering::Relaxed)) {
         (false, _) => None,
         (true, false) => Some(Exit::Interrupted),
         (true, true) => Some(Exit::Terminated),
     };
-    let mut watch = watch.into_inner().expect("a watcher does not panic");
+    let mut watch = watch.into_inner().expect("no thread panics while holding the sweep state");
     if run.no_verify_determinism {
         watch.to_verify.clear();
     }
@@ -103,26 +104,27 @@ pub(super) fn run(run: &Run, console: &Console) -> Ended {
     watch.failures.write_list()?;
     let (scenario, (part, shards)) = (run.selection.scenario.name(), run.shard());
     let swept = Swept::new(version::COMMIT, version::core(), scenario, &run.selection.flags(), run.range(), shards);
-    // Failing seeds are run again too, and their number stands in the report already.
+    // Failing seeds are also rerun, but the report already has their count.
     let tally = Tally::new(swept, part, &summary, findings.verified, diverged.clone());
     let words = summary::text(run, false, &findings);
     let (costs, pages) = (Some(&watch.costs), watch.failures.pages());
     write_reports(&Picture { tally: &tally, words: &words, costs, pages }, &run.out, &run.forms())?;
     if run.forms().contains(&Form::Html) {
-        console.note(format_args!("a page of it: {}", run.out.join(PAGE).display()));
+        console.note(format_args!("HTML report: {}", run.out.join(PAGE).display()));
     }
     watch.failures.print_rest(console);
     finish(watch.out.write_all(summary::render(run, console, &findings).as_bytes()).and_then(|()| watch.out.flush()))?;
     Ok(exit(&summary, &findings, stopped))
 }
 
-/// Microseconds since the first time that somebody asked.
+/// Returns the microseconds since the first call.
 fn micros() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed().as_micros() as u64
 }
 
-/// `stopped` by a signal, if it was; time that was over is no reason to fail.
+/// Returns the exit code. `stopped` is the code of the signal that ended the sweep, if any. Reaching the time limit is
+/// not a failure.
 fn exit(summary: &Summary, findings: &summary::Findings<'_>, stopped: Option<Exit>) -> Exit {
     if !findings.diverged.is_empty() {
         Exit::Diverged
@@ -153,7 +155,8 @@ impl Watch<'_> {
         };
         if console.format == Format::Jsonl && self.written.is_ok() {
             let line = SeedLine { trace, ..SeedLine::of(report) };
-            self.written = writeln!(self.out, "{}", serde_json::to_string(&line).expect("plain data"));
+            self.written =
+                writeln!(self.out, "{}", serde_json::to_string(&line).expect("serializing plain data cannot fail"));
         }
         let (done, failures) = (self.done, self.failures.len());
         self.progress.at(done, || {
@@ -172,7 +175,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    /// A small sweep of a cluster that keeps its promises, or breaks them.
+    /// Runs a small sweep of a scenario.
     fn swept(scenario: Scenario) -> Summary {
         let options = DrawOptions::of(scenario);
         let sweep_options = Sweep { options, seeds: 0..20, shard: (0, 1), threads: 1, failures_max: None, micros };
@@ -196,7 +199,7 @@ mod tests {
         for signal in [Exit::Interrupted, Exit::Terminated] {
             assert_eq!(code(&stopped, &[], &[], Some(signal)), signal);
         }
-        assert_eq!(code(&stopped, &[], &[], None), Exit::Ok, "the time that was given is over");
+        assert_eq!(code(&stopped, &[], &[], None), Exit::Ok, "reaching the time limit is not a failure");
         let mut unknown = broken;
         unknown.bad.iter_mut().for_each(|bad| bad.verdict = VerdictWord::Unknown);
         assert_eq!(code(&unknown, &[], &[], None), Exit::Unknown);

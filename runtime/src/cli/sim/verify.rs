@@ -1,8 +1,9 @@
-//! The proof that a seed is the whole truth: run again in another process, it must come out the same.
+//! Determinism check: a seed that is rerun in another process must produce the same digest.
 //!
-//! Map order, addresses and entropy differ between processes and not within one, so the second run has a process of its
-//! own: this program, asked for digests on stdin. Where two runs differ, two more processes walk the seed side by side,
-//! and the first event after which they differ is named, with the fields of each node's state that do.
+//! Hash map order, addresses and entropy differ between processes but not within one, so the rerun uses a child process
+//! of this program, which reads seeds from stdin and prints their digests. If two runs differ, two more processes step
+//! through the seed in lockstep. The report names the first event after which they differ, and the differing fields of
+//! each node's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -18,12 +19,12 @@ use super::select::{self, Selection};
 use crate::cli::exit::{Ended, Exit, Failure, OrExit};
 use crate::cli::{current_exe, panics};
 
-/// Fields of one node that are told.
+/// Maximum number of differing fields reported per node.
 const FIELDS_MAX: usize = 12;
-/// Nodes that a cluster has at most.
+/// Maximum number of nodes in a cluster.
 const NODES_MAX: u32 = 100;
 
-/// Print the digest of each seed on stdin
+/// Print the digest of each seed read from stdin
 #[derive(Args, Debug)]
 pub(crate) struct Digests {
     #[command(flatten)]
@@ -33,7 +34,8 @@ pub(crate) struct Digests {
 impl Digests {
     pub(super) fn run(&self) -> Ended {
         panics::quiet();
-        // Whoever asks says when it is over: a signal to both is meant for him.
+        // Ignore signals: a signal sent to both processes is meant for the parent, which ends this one by closing
+        // stdin.
         let heard = Arc::new(AtomicBool::new(false));
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&heard)).or_exit(Exit::Io)?;
@@ -49,7 +51,7 @@ impl Digests {
     }
 }
 
-/// This program again, with other arguments, spoken to through pipes.
+/// A child process of this program, controlled through pipes.
 struct Other {
     child: Child,
     input: Option<ChildStdin>,
@@ -62,12 +64,12 @@ impl Other {
         command.args(arguments).args(flags.split_whitespace()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::null()).spawn()?;
         let input = child.stdin.take();
-        let output = BufReader::new(child.stdout.take().expect("it is piped"));
+        let output = BufReader::new(child.stdout.take().expect("the child's stdout is piped"));
         Ok(Self { child, input, output })
     }
 
     fn say(&mut self, words: &str) -> io::Result<()> {
-        let input = self.input.as_mut().expect("until it is closed");
+        let input = self.input.as_mut().expect("the child's stdin is still open");
         writeln!(input, "{words}")?;
         input.flush()
     }
@@ -78,7 +80,7 @@ impl Other {
         Ok(line.trim_end().to_string())
     }
 
-    /// Nothing more is asked; the rest of what it says.
+    /// Closes the child's stdin, waits for it to exit and returns its remaining output.
     fn end(mut self) -> io::Result<String> {
         drop(self.input.take());
         let mut rest = String::new();
@@ -88,7 +90,8 @@ impl Other {
     }
 }
 
-/// Runs seeds again in other processes, until it is told to stop: how many, and those whose digests are not these.
+/// Reruns seeds in child processes until they are done or `stop` is set. Returns the number of seeds rerun, and the
+/// seeds whose digest differs from `digests`.
 pub(super) fn verify(
     selection: &Selection,
     digests: &BTreeMap<u64, u64>,
@@ -108,7 +111,9 @@ pub(super) fn verify(
             other.say(&format!("{seed:#x}"))?;
             let line = other.line()?;
             if line.is_empty() {
-                return Err(io::Error::other(format!("the process that ran seed {seed:#x} again has ended")));
+                return Err(io::Error::other(format!(
+                    "the process that was rerunning seed {seed:#x} exited unexpectedly"
+                )));
             }
             verified.fetch_add(1, Ordering::Relaxed);
             if line.split(' ').nth(1) != Some(&format!("{digest:016x}")) {
@@ -120,7 +125,7 @@ pub(super) fn verify(
     let chunks: Vec<&[(u64, u64)]> = seeds.chunks(seeds.len().div_ceil(processes.max(1)).max(1)).collect();
     let results: Vec<io::Result<BTreeSet<u64>>> = std::thread::scope(|scope| {
         let checks: Vec<_> = chunks.into_iter().map(|chunk| scope.spawn(move || check(chunk))).collect();
-        checks.into_iter().map(|check| check.join().expect("it catches what it runs")).collect()
+        checks.into_iter().map(|check| check.join().expect("the verification thread does not panic")).collect()
     });
     let diverged = results.into_iter().try_fold(BTreeSet::new(), |mut all, some| {
         all.append(&mut some?);
@@ -129,27 +134,30 @@ pub(super) fn verify(
     Ok((verified.into_inner(), diverged))
 }
 
-/// Where two processes part on the way through one seed, in words.
+/// Describes where two processes diverge when they run the same seed.
 pub(super) fn parting(selection: &Selection, seed: u64) -> io::Result<String> {
     let subject = format!("{seed:#x}");
     let parted = part([&subject, &subject], &selection.flags())?;
-    Ok(parted.unwrap_or_else(|| "they part nowhere when they are walked side by side\n".to_string()))
+    Ok(parted.unwrap_or_else(|| "no divergence was found when stepping through both runs\n".to_string()))
 }
 
-/// Walks two subjects side by side, each in a process of its own. `None` if they end equal.
+/// Steps through two runs in lockstep, each in its own process, and describes the first difference. Returns `None` if
+/// they are identical.
 pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String>> {
     let start = |subject: &str| Other::start(&["replay", subject, "--interactive", "--until", "0"], flags);
     let [mut left, mut right] = [start(subjects[0])?, start(subjects[1])?];
-    // Each says first where it is: a line, and what comes next.
+    // Each process first prints two lines: its position and the next event.
     let mut heads = [left.line()?, right.line()?];
     left.line()?;
     right.line()?;
     let mut steps = 0u64;
     while heads[0] == heads[1] {
         if heads[0].is_empty() {
-            return Err(io::Error::other(format!("both processes have ended after {steps} events, before their runs")));
+            return Err(io::Error::other(format!(
+                "both processes exited after {steps} events, before their runs had ended"
+            )));
         }
-        // A run that is over says so instead of another step.
+        // A run that has ended prints its position instead of another event.
         if heads[0].starts_with("after event") && steps > 0 {
             return Ok(None);
         }
@@ -164,7 +172,7 @@ pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String
         }
     }
     let place = match steps {
-        0 => "they differ from the beginning".to_string(),
+        0 => "the runs differ from the start".to_string(),
         step => format!("first differing event {step}"),
     };
     let mut text = format!("{place}\n  first   {}\n  second  {}\n", heads[0], heads[1]);
@@ -173,16 +181,17 @@ pub(crate) fn part(subjects: [&str; 2], flags: &str) -> io::Result<Option<String
         let other = right.get(node).map(String::as_str).unwrap_or_default();
         let fields = differences(state, other, FIELDS_MAX);
         if !fields.is_empty() {
-            writeln!(text, "  {node} differs").expect("a string takes all");
+            writeln!(text, "  {node} differs").expect("writing to a String cannot fail");
         }
         for Difference { path, left, right } in fields {
-            writeln!(text, "    {path}\n      first   {left}\n      second  {right}").expect("a string takes all");
+            writeln!(text, "    {path}\n      first   {left}\n      second  {right}")
+                .expect("writing to a String cannot fail");
         }
     }
     Ok(Some(text))
 }
 
-/// The sections of an interactive walk's output that show nodes.
+/// Extracts the node states from the debugger's output, by node name.
 fn states(output: &str) -> BTreeMap<String, String> {
     let mut states: BTreeMap<String, String> = BTreeMap::new();
     let mut current = None;

@@ -1,4 +1,4 @@
-//! One bit of one file: what a disk does to data that lies still.
+//! Bit rot: flips one bit in one data file.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rand::{Rng, RngExt};
 
-/// A bit that is to be turned over, and what the byte was that it is in.
+/// The location of a bit to flip, and the original value of its byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Flip {
     pub(super) file: PathBuf,
@@ -16,11 +16,11 @@ pub(super) struct Flip {
     bit: u8,
 }
 
-/// How often a place is drawn anew because nothing is written there: most of a log's newest segment is still empty.
+/// Maximum number of attempts to find a nonzero byte. Most of a log's newest segment is still empty.
 const DRAWS: u32 = 64;
 
 impl Flip {
-    /// Draws a bit of a file below `folder`. `None` where nothing was written yet.
+    /// Picks a random bit of a nonzero byte in a file under `folder`. Returns `None` if no written data is found.
     pub(super) fn draw(folder: &Path, rng: &mut impl Rng) -> io::Result<Option<Self>> {
         let mut files = Vec::new();
         collect(folder, &mut files)?;
@@ -28,7 +28,7 @@ impl Flip {
         for _ in 0..DRAWS {
             let Some((file, length)) = files.get(rng.random_range(0..files.len().max(1))) else { return Ok(None) };
             let (byte, bit) = (rng.random_range(0..*length), rng.random_range(0..8));
-            // A running node deletes files at any moment.
+            // A running node may delete files at any time.
             let was = read(file, byte).unwrap_or(0);
             if was != 0 {
                 return Ok(Some(Flip { file: file.clone(), byte, was, bit }));
@@ -41,7 +41,7 @@ impl Flip {
         self.write(self.was ^ (1 << self.bit))
     }
 
-    /// The file is as it was. One that is gone, or was written anew, stays as it is.
+    /// Restores the original byte. Does nothing if the file has been deleted or rewritten.
     pub(super) fn turn_back(&self) -> io::Result<()> {
         match read(&self.file, self.byte) {
             Ok(now) if now == self.was ^ (1 << self.bit) => self.write(self.was),
@@ -60,11 +60,11 @@ fn read(file: &Path, at: u64) -> io::Result<u8> {
     Ok(byte[0])
 }
 
-/// Every file that holds something, and its length.
+/// Collects every non-empty file under `folder`, with its length.
 fn collect(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        // A running node deletes files at any moment.
+        // A running node may delete files at any time.
         let Ok(metadata) = entry.metadata() else { continue };
         if metadata.is_dir() {
             collect(&entry.path(), files)?;
@@ -85,12 +85,12 @@ mod tests {
     fn a_bit_is_flipped_where_something_stands_and_can_be_turned_back() {
         let folder = tempfile::tempdir().unwrap();
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        assert_eq!(Flip::draw(folder.path(), &mut rng).unwrap(), None, "nothing to harm");
+        assert_eq!(Flip::draw(folder.path(), &mut rng).unwrap(), None, "an empty directory has nothing to corrupt");
         let (below, mut content) = (folder.path().join("log"), vec![0; 64]);
         content[3..8].fill(0xff);
         fs::create_dir(&below).unwrap();
         fs::write(below.join("1"), &content).unwrap();
-        let flip = Flip::draw(folder.path(), &mut rng).unwrap().expect("sixty-four draws of sixty-four bytes");
+        let flip = Flip::draw(folder.path(), &mut rng).unwrap().expect("64 attempts find a nonzero byte in 64 bytes");
         flip.turn().unwrap();
         let changed = fs::read(below.join("1")).unwrap();
         let ones = |bytes: &[u8]| bytes.iter().map(|byte| byte.count_ones()).sum::<u32>();
@@ -99,8 +99,8 @@ mod tests {
         assert_eq!(fs::read(below.join("1")).unwrap(), content);
         fs::write(below.join("1"), [1; 64]).unwrap();
         flip.turn_back().unwrap();
-        assert_eq!(fs::read(below.join("1")).unwrap(), [1; 64], "something else stands there now");
+        assert_eq!(fs::read(below.join("1")).unwrap(), [1; 64], "a rewritten file is left unchanged");
         fs::remove_file(below.join("1")).unwrap();
-        flip.turn_back().expect("there is nothing to mend");
+        flip.turn_back().expect("a deleted file needs no restoring");
     }
 }

@@ -1,8 +1,8 @@
-//! Faults one at a time: what it costs to lose whoever leads the configuration log, and what to lose another.
+//! Sequential fault injection: measures the impact of losing the Raft leader, compared with losing another node.
 //!
-//! Each strikes a cluster that is whole. It lasts until the cluster has decided on a change again, and until clients have had
-//! time to notice. That change alters nothing: the members that are left are asked for it again and again, as an operator would
-//! who gets no answer.
+//! Each fault is injected into a healthy cluster. It stays active until the cluster has committed a configuration
+//! change again and clients have had time to notice the fault. The change is a no-op, which the remaining members are
+//! asked for repeatedly, the way an operator would retry.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -22,17 +22,17 @@ use super::{Chaos, Kind, Undo};
 use crate::cli::http;
 use quorate_server::client::{Connection, Reply};
 
-/// A node that is there answers within this time.
+/// Time within which a running node is expected to reply.
 const PATIENCE: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(5);
-/// A request that was on its way to a lost node has failed after so long.
+/// Minimum duration of a kill. By then, every request in flight to the killed node has failed.
 const LASTS: Duration = Duration::from_secs(3);
-/// That a node stands still, or is cut off, shows by its silence alone.
+/// Minimum duration of a pause or partition. It is longer because peers can detect these only by timeouts.
 const SILENCE_LASTS: Duration = Duration::from_secs(5);
-/// A cluster that decides on nothing for so long has stopped.
+/// A cluster that commits no configuration change for this long is reported as stalled.
 const DECIDES_WITHIN: Duration = Duration::from_secs(30);
 
-/// A fault that is being measured.
+/// The fault currently being measured.
 pub(super) struct Turn {
     kind: Kind,
     began: Instant,
@@ -40,13 +40,14 @@ pub(super) struct Turn {
 }
 
 impl Chaos<'_> {
-    /// Strikes if everything is whole: the kind that was struck least.
+    /// Injects the least-used fault kind, provided that no fault is active and the cluster is healthy.
     pub(super) async fn take_turn(&mut self) -> anyhow::Result<()> {
         if self.turn.is_some() || !self.undo.is_empty() {
             return Ok(());
         }
         let Some((leader, epoch)) = whole(self.cluster).await else { return Ok(()) };
-        let kind = self.kinds.iter().min_by_key(|kind| self.done.count(*kind)).expect("there are kinds");
+        let kind =
+            self.kinds.iter().min_by_key(|kind| self.done.count(*kind)).expect("at least one fault kind is enabled");
         let victim = match kind.to_leader() {
             Some(_) => leader,
             None => self.victim_but(leader),
@@ -67,7 +68,7 @@ impl Chaos<'_> {
         Ok(())
     }
 
-    /// The next node that is not the leader.
+    /// Returns the next victim that is not the leader.
     fn victim_but(&mut self, leader: usize) -> usize {
         loop {
             let victim = self.victim();
@@ -79,7 +80,7 @@ impl Chaos<'_> {
 
     async fn strike_one(&mut self, kind: Kind, victim: usize) -> anyhow::Result<Undo> {
         let name = self.cluster.nodes[victim].name.clone();
-        let whom = if kind.to_leader().is_some() { format!("{name}, which leads") } else { name };
+        let whom = if kind.to_leader().is_some() { format!("{name} (the leader)") } else { name };
         Ok(match kind.to_leader().unwrap_or(kind) {
             Kind::Kill => {
                 self.cluster.nodes[victim].kill().await?;
@@ -97,13 +98,13 @@ impl Chaos<'_> {
                     let (from, to) = if is_deaf { (other, victim) } else { (victim, other) };
                     self.cluster.links.set(from, to, Flow::Stalled);
                 }
-                (self.said)(&format!("cut everything {} {whom}", if is_deaf { "to" } else { "from" }));
+                (self.said)(&format!("block all traffic {} {whom}", if is_deaf { "to" } else { "from" }));
                 Undo::Heal
             }
         })
     }
 
-    /// Ends the fault that is being measured, once there is nothing more to see.
+    /// Ends the current fault once its minimum duration has passed and a change has been committed or has timed out.
     pub(super) fn end_turn(&mut self) {
         let Some(Turn { kind, began, decided }) = &self.turn else { return };
         let (kind, lasted, decided) = (*kind, began.elapsed(), decided.get());
@@ -118,20 +119,25 @@ impl Chaos<'_> {
                 let silence = |losses: Losses| losses.silence.as_millis();
                 let (after, chains, others) = (decided.as_millis(), silence(noticed.chains), silence(noticed.others));
                 (self.said)(&format!(
-                    "a change was decided after {after} ms; elsewhere no write for {others} ms at most, of chains for {chains} ms"
+                    "configuration change committed after {after} ms; longest write stall on other nodes: {others} \
+                     ms, for chain keys {chains} ms"
                 ));
                 self.done.costs.push(Cost { kind, decided, noticed });
             }
             None => {
                 let seconds = DECIDES_WITHIN.as_secs();
-                self.done.findings.push(format!("the cluster decided on nothing for {seconds} s ({})", kind.name()));
+                self.done.findings.push(format!(
+                    "the cluster committed no configuration change for {seconds} s (fault: {})",
+                    kind.name()
+                ));
             }
         }
         self.undo.iter_mut().for_each(|(due, _)| *due = Instant::now());
     }
 }
 
-/// Who leads, and how many changes there were, if every node sees all others and says the same.
+/// Returns the leader's index and the epoch, if every node reports all members as up and all nodes agree on both
+/// values.
 async fn whole(cluster: &Cluster) -> Option<(usize, u64)> {
     let asked = cluster.nodes.iter().map(|node| http::get(&node.admin, "/v1/status", None, PATIENCE));
     let mut said = BTreeSet::new();
@@ -142,7 +148,8 @@ async fn whole(cluster: &Cluster) -> Option<(usize, u64)> {
     Some((cluster.nodes.iter().position(|node| node.name == leader)?, epoch))
 }
 
-/// The same as one node's report tells it.
+/// Returns the leader's name and the epoch from one node's status report, if the node is ready and reports all members
+/// as up.
 fn seen(report: &Value) -> Option<(String, u64)> {
     let members = report["members"].as_array()?;
     let node = members.iter().map(|member| &member["node"]).find(|node| node.is_object())?;
@@ -151,7 +158,7 @@ fn seen(report: &Value) -> Option<(String, u64)> {
     Some((leader.to_owned(), report["epoch"].as_u64()?))
 }
 
-/// Asks a node for a change that alters nothing, until it knows of one more than there were.
+/// Asks a node repeatedly for a no-op configuration change until it reports an epoch greater than `known`.
 async fn next_change(address: String, known: u64) {
     let mut connection = None;
     loop {

@@ -1,4 +1,4 @@
-//! What single faults cost, put together: a line for each kind.
+//! Summarizes the measured impact of single faults, by kind of fault.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -9,27 +9,27 @@ use super::super::availability::{Losses, Noticed};
 use super::kinds::Kind;
 use crate::cli::units::show;
 
-/// What one fault has cost.
+/// The impact of one fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
     pub(super) kind: Kind,
-    /// Until the cluster had decided on a change again.
+    /// The time until the cluster committed a configuration change again.
     pub(super) decided: Duration,
     pub(super) noticed: Noticed,
 }
 
-/// What all of them have cost.
+/// The impact of all measured faults.
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct Costs(Vec<Cost>);
 
 const SHARES: [(&str, usize); 3] = [("p50", 50), ("p99", 99), ("max", 100)];
 
-/// The time that so many percent of all do not exceed.
+/// Returns the given percentile of a sorted, non-empty list.
 fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     sorted[(sorted.len() * percent).div_ceil(100).saturating_sub(1)]
 }
 
-/// The faults of one kind.
+/// The measurements for one kind of fault.
 struct Row {
     kind: Kind,
     count: usize,
@@ -38,7 +38,7 @@ struct Row {
     others: Part,
 }
 
-/// What they have cost some of the keys.
+/// The measurements for one class of keys.
 struct Part {
     silences: Vec<Duration>,
     errors: u64,
@@ -81,27 +81,27 @@ impl Costs {
         self.0.push(cost);
     }
 
-    /// For people; nothing where nothing was measured.
+    /// Formats the results as a table. Returns an empty string if nothing was measured.
     pub(in super::super) fn table(&self) -> String {
         let rows = rows(&self.0);
         if rows.is_empty() {
             return String::new();
         }
-        let (decided, silence) = ("NEXT CHANGE DECIDED AFTER", "LONGEST WITHOUT A WRITE ELSEWHERE");
+        let (decided, silence) = ("TIME TO NEXT CONFIG COMMIT", "LONGEST WRITE GAP ON OTHER NODES");
         let mut text = format!("{:<27} {decided:<31}{silence:<35}ERRORS   UNKNOWN\n{:<28}", "", "");
         let heads = SHARES.map(|(share, _)| format!("{share:<10}")).concat();
-        writeln!(text, "{heads} {heads}     THERE    IN ALL").expect(STRING);
+        writeln!(text, "{heads} {heads}     OTHERS   TOTAL").expect(STRING);
         for Row { kind, count, decided, chains, others } in rows {
             writeln!(text, "{:<27} {}", format!("{count} {}", kind.counted()), shown(&decided).trim_end())
                 .expect(STRING);
-            for (keys, Part { silences, errors, unknown }) in [("keys of chains", chains), ("other keys", others)] {
+            for (keys, Part { silences, errors, unknown }) in [("chain keys", chains), ("other keys", others)] {
                 writeln!(text, "  {keys:<57}{}     {errors:<8} {unknown}", shown(&silences)).expect(STRING);
             }
         }
         text
     }
 
-    /// For programs.
+    /// Returns the results as JSON.
     pub(in super::super) fn object(&self) -> Value {
         let part = |Part { silences, errors, unknown }| json!({ "write_gap_us": times(&silences), "errors": errors, "unknown": unknown });
         let row = |Row { kind, count, decided, chains, others }| {
@@ -118,7 +118,7 @@ fn shown(times: &[Duration]) -> String {
     SHARES.map(|(_, share)| format!("{:<10}", show(percentile(times, share)))).concat()
 }
 
-const STRING: &str = "a string takes all";
+const STRING: &str = "writing to a String cannot fail";
 
 fn times(times: &[Duration]) -> Value {
     let time =

@@ -1,33 +1,33 @@
-//! The kinds of faults that a demo knows, and which of them this machine can have.
+//! The fault kinds that the demo can inject, and which of them this machine supports.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// One kind of fault.
+/// A kind of injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Kind {
-    /// SIGKILL, and a start on the same disk.
+    /// SIGKILL, followed by a restart on the same data directory.
     Kill,
-    /// SIGSTOP, and SIGCONT.
+    /// SIGSTOP, followed by SIGCONT.
     Pause,
-    /// Links that are cut, and healed.
+    /// A network partition that heals later.
     Cut,
-    /// Whoever reads a node's log stops reading, or goes away.
+    /// The reader of a node's log output stalls or closes the pipe.
     Log,
-    /// No file can grow: what a full disk or a quota does.
+    /// No file can grow, as with a full disk or an exhausted quota.
     Full,
-    /// One bit of one file, while the node runs or is stopped.
+    /// A flipped bit in one data file, while the node is running or stopped.
     Flip,
-    /// A calendar that jumps, and jumps back.
+    /// A wall-clock jump that is reverted later.
     Clock,
-    /// As `Cut`, of a whole region from all others.
+    /// A `Cut` that isolates one region from all others.
     Region,
-    /// As `Kill`, of whoever leads the configuration log.
+    /// A `Kill` of the Raft leader.
     Leader,
-    /// As `Pause`, of whoever leads it.
+    /// A `Pause` of the Raft leader.
     LeaderPause,
-    /// As `Cut`, in one direction, of whoever leads it.
+    /// A one-way `Cut` of the Raft leader.
     LeaderCut,
 }
 
@@ -46,7 +46,7 @@ impl Kind {
         Self::LeaderCut,
     ];
 
-    /// Its name for `--faults` and for reports.
+    /// Returns the name used in `--faults` and in reports.
     pub(in super::super) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -63,24 +63,24 @@ impl Kind {
         }
     }
 
-    /// What a number of them is called.
+    /// Returns the plural label that follows a count in reports.
     pub(in super::super) fn counted(self) -> &'static str {
         match self {
             Self::Kill => "kills",
             Self::Pause => "pauses",
-            Self::Cut => "cuts",
-            Self::Log => "lost logs",
+            Self::Cut => "partitions",
+            Self::Log => "log pipe faults",
             Self::Full => "full disks",
             Self::Flip => "flipped bits",
             Self::Clock => "clock jumps",
-            Self::Region => "cuts of a region",
-            Self::Leader => "kills of the leader",
-            Self::LeaderPause => "pauses of the leader",
-            Self::LeaderCut => "cuts of the leader",
+            Self::Region => "region partitions",
+            Self::Leader => "leader kills",
+            Self::LeaderPause => "leader pauses",
+            Self::LeaderCut => "leader partitions",
         }
     }
 
-    /// What is done to whoever leads, if it is done to nobody else.
+    /// Returns the underlying fault if this kind targets the leader, otherwise `None`.
     pub(super) fn to_leader(self) -> Option<Self> {
         match self {
             Self::Leader => Some(Self::Kill),
@@ -92,10 +92,10 @@ impl Kind {
         }
     }
 
-    /// Why this machine cannot have it, if it cannot.
+    /// Returns the reason why this machine cannot inject the fault, or `None` if it can.
     pub(in super::super) fn missing(self) -> Option<&'static str> {
         match self {
-            Self::Full if !cfg!(target_os = "linux") => Some("only Linux changes the limits of a running process"),
+            Self::Full if !cfg!(target_os = "linux") => Some("changing the limits of a running process requires Linux"),
             Self::Clock if clock_library().is_none() => Some("libfaketime is not installed"),
             Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
             Self::Region | Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
@@ -103,7 +103,7 @@ impl Kind {
     }
 }
 
-/// The library that gives a process a calendar of its own, where packages put it.
+/// Looks for libfaketime, which gives a process its own wall clock, in the usual package locations.
 pub(in super::super) fn clock_library() -> Option<PathBuf> {
     let arch = std::env::consts::ARCH;
     let places = [
@@ -115,7 +115,7 @@ pub(in super::super) fn clock_library() -> Option<PathBuf> {
     places.iter().map(|place| PathBuf::from(place).join("libfaketimeMT.so.1")).find(|path| path.exists())
 }
 
-/// Which kinds are on.
+/// The enabled fault kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct Kinds(Vec<Kind>);
 
@@ -124,7 +124,8 @@ impl Kinds {
         self.0.contains(&kind)
     }
 
-    /// Whether they come one at a time, and what each costs is measured: wherever the leader is struck.
+    /// Returns whether faults are injected one at a time and their impact is measured. This is the case if any kind
+    /// targets the leader.
     pub(in super::super) fn take_turns(&self) -> bool {
         self.iter().any(|kind| kind.to_leader().is_some())
     }
@@ -133,7 +134,7 @@ impl Kinds {
         self.0.iter().copied()
     }
 
-    /// Takes away what this machine cannot have, and returns it with the reason.
+    /// Removes the kinds that this machine does not support and returns them, each with the reason.
     pub(in super::super) fn drop_missing(&mut self) -> Vec<(Kind, &'static str)> {
         let missing = self.0.iter().filter_map(|kind| Some((*kind, kind.missing()?))).collect();
         self.0.retain(|kind| kind.missing().is_none());
@@ -151,7 +152,7 @@ impl FromStr for Kinds {
                 None if word == "all" => kinds.extend(Kind::ALL.iter().filter(|kind| kind.to_leader().is_none())),
                 None => {
                     let names = Kind::ALL.map(Kind::name).join(", ");
-                    return Err(format!("'{word}' is none of {names}, all"));
+                    return Err(format!("unknown fault '{word}'; expected one of {names}, all"));
                 }
             }
         }
@@ -160,7 +161,7 @@ impl FromStr for Kinds {
         let other = kinds.iter().find(|kind| kinds.take_turns() && !is_measured(*kind));
         match other {
             Some(other) => {
-                Err(format!("whoever strikes the leader may kill, pause and cut others, but not '{}'", other.name()))
+                Err(format!("leader faults can be combined with kill, pause and cut, but not '{}'", other.name()))
             }
             None => Ok(kinds),
         }
@@ -173,7 +174,7 @@ impl fmt::Display for Kinds {
     }
 }
 
-/// Kinds of faults that were at work within some time.
+/// The set of fault kinds that were active during some interval, as a bit mask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct AtWork(u16);
 
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..8].to_vec())));
         let error = "flood".parse::<Kinds>().unwrap_err();
         let names = "kill, pause, cut, log, full, flip, clock, region, leader, leader-pause, leader-cut, all";
-        assert_eq!(error, format!("'flood' is none of {names}"));
+        assert_eq!(error, format!("unknown fault 'flood'; expected one of {names}"));
     }
 
     #[test]

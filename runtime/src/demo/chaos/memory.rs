@@ -1,30 +1,32 @@
-//! How much memory the processes of a cluster hold. The clients of a demo write the same keys over and over: what is
-//! held after two minutes is what is needed, and more at the end is a leak.
+//! Memory leak detection for the demo's node processes.
 //!
-//! The end is the median of the last minute. A single look may meet a process that has just made its tree anew from the whole
-//! log, which takes half as much memory again.
+//! The demo's clients overwrite a fixed set of keys, so the peak resident memory of the first two minutes is the
+//! baseline, and a higher value at the end of the run indicates a leak.
+//!
+//! The final value is the median of the last minute. A single sample could hit a process that has just rebuilt its LSM
+//! tree from the whole WAL, which takes 50% more memory.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::super::cluster::Cluster;
 
-/// What is held by then is what a node needs.
+/// Warm-up period. A node's peak memory during this time is its baseline.
 const WARM_AFTER: Duration = Duration::from_secs(120);
-/// A run must be as long again to show a leak.
+/// Minimum run length for the leak check: twice the warm-up period.
 const JUDGED_AFTER: Duration = Duration::from_secs(240);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// So many samples are the end of a run.
+/// Number of most recent samples whose median is the final value.
 const LAST_SAMPLES: usize = 60;
-/// So many percent of what was needed may be held at the end.
+/// Maximum final memory, as a percentage of the baseline.
 const PERCENT_MAX: u64 = 120;
 
-/// Bytes of resident memory, for each node.
+/// Resident memory of each node, in bytes.
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct Memory {
-    /// The most that was held in the first two minutes.
+    /// Peak during the warm-up period.
     pub(in super::super) early: Vec<u64>,
-    /// What was held last, while there was a process.
+    /// The most recent samples, taken while the process was running.
     last: Vec<VecDeque<u64>>,
     sampled: Duration,
 }
@@ -50,7 +52,7 @@ impl Memory {
         }
     }
 
-    /// What each node held at the end.
+    /// Returns each node's final memory: the median of its most recent samples.
     pub(in super::super) fn end(&self) -> Vec<u64> {
         let median = |last: &VecDeque<u64>| {
             let mut sorted = Vec::from(last.clone());
@@ -60,7 +62,7 @@ impl Memory {
         self.last.iter().map(median).collect()
     }
 
-    /// A node that holds much more than it needs.
+    /// Describes the first node whose final memory exceeds its baseline by more than the allowed margin, if any.
     pub(super) fn finding(&self) -> Option<String> {
         if self.sampled < JUDGED_AFTER {
             return None;
@@ -69,7 +71,12 @@ impl Memory {
         let mut pairs = self.early.iter().zip(&end).enumerate();
         let (node, (early, end)) = pairs.find(|(_, (early, end))| **end * 100 > **early * PERCENT_MAX)?;
         let mib = |bytes: &u64| bytes >> 20;
-        Some(format!("n{} holds {} MiB at the end, and never more than {} before", node + 1, mib(end), mib(early)))
+        Some(format!(
+            "possible memory leak: n{} uses {} MiB at the end, up from a warm-up peak of {} MiB",
+            node + 1,
+            mib(end),
+            mib(early)
+        ))
     }
 }
 
@@ -77,7 +84,8 @@ impl Memory {
 mod tests {
     use super::*;
 
-    /// The second of two nodes holds 100 MiB, and from some second on so many.
+    /// Runs the check on a run of `seconds` with two nodes. The second uses 100 MiB, and `mib` MiB from second `from`
+    /// on.
     fn finding(from: u64, mib: u64, seconds: u64) -> Option<String> {
         let mut memory = Memory::default();
         for second in 1..=seconds {
@@ -92,9 +100,9 @@ mod tests {
         assert_eq!(finding(500, 120, 600), None);
         assert_eq!(
             finding(500, 130, 600).as_deref(),
-            Some("n2 holds 130 MiB at the end, and never more than 100 before")
+            Some("possible memory leak: n2 uses 130 MiB at the end, up from a warm-up peak of 100 MiB")
         );
-        assert_eq!(finding(130, 130, 200), None, "it may still be warming up");
+        assert_eq!(finding(130, 130, 200), None, "a short run may still be warming up");
     }
 
     #[test]

@@ -1,18 +1,19 @@
-//! The faults of a demo: processes killed, stopped and cut off, logs that nobody reads, full disks, flipped bits and
-//! jumping calendars, while clients go on. What happens when is drawn from a seed; when exactly it takes effect is the
-//! machine's business.
+//! Fault injection for the demo, while clients keep running.
 //!
-//! | file     | what it knows                                                |
-//! |----------|--------------------------------------------------------------|
-//! | `kinds`  | what can be done to a cluster, and what this machine allows  |
-//! | `cuts`   | which links are cut, how, and for how long                   |
-//! | `turns`  | one fault at a time, and what it costs to lose the leader    |
-//! | `cost`   | what they have cost, put together                            |
-//! | `harm`   | one bit of one file                                          |
-//! | `memory` | how much the processes hold, early and at the end            |
+//! The faults are killed, paused and partitioned processes, unread logs, full disks, flipped bits and wall-clock jumps.
+//! A seed determines the schedule, but the exact timing depends on the machine.
 //!
-//! Whatever is done here, no process may end that was not killed. The one exception is a node whose files were harmed:
-//! it may refuse to serve, by name. Then the bit is turned back, and it must serve all that it held.
+//! | file | contents |
+//! |---|---|
+//! | `kinds` | the kinds of faults, and which are available on this machine |
+//! | `cuts` | network partitions |
+//! | `turns` | one fault at a time, to measure the impact of losing the leader |
+//! | `cost` | the summary of the measured impact |
+//! | `harm` | bit flips in data files |
+//! | `memory` | the memory use of the processes, early in the run and at its end |
+//!
+//! No fault may make a process exit unless it was killed. The only exception is a node with corrupted files, which may
+//! refuse to serve with an explicit error. The bit is then restored, and the node must serve all its data again.
 
 mod corruption;
 mod failover;
@@ -40,28 +41,28 @@ use impact::Costs;
 pub(super) use kinds::{AtWork, Kind, Kinds, clock_library};
 use memory::Memory;
 
-/// When chaos is over.
+/// The condition that ends the fault injection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Until {
     Time(Duration),
     Kills(u32),
 }
 
-/// Everything must be healthy again so long after the last fault.
+/// Time after the last fault within which all nodes must be ready again.
 const HEALING_PATIENCE: Duration = Duration::from_secs(30);
-/// The length from which no file grows while a disk is full. Every file of a node that matters is longer.
+/// The file size limit that simulates a full disk. All of a node's important files are larger.
 const FULL_FROM: u64 = 4_096;
 
-/// What was done to the cluster.
+/// The faults that were injected, and their results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Done {
     counts: [u32; Kind::ALL.len()],
-    /// From the start of a killed process to its word that it is ready.
+    /// The time from each restart of a killed process until it reported ready.
     pub(super) restarts: Vec<Duration>,
-    /// What no fault excuses.
+    /// The problems that no injected fault explains.
     pub(super) findings: Vec<String>,
     pub(super) memory: Memory,
-    /// What each fault has cost, where they came one at a time.
+    /// The impact of each fault, if faults were injected one at a time.
     pub(super) costs: Costs,
 }
 
@@ -70,14 +71,14 @@ impl Done {
         self.counts[kind as usize]
     }
 
-    /// `6 kills, 8 pauses` and so on: what there was.
+    /// Describes the injected faults, such as `6 kills, 8 pauses`.
     pub(super) fn words(&self) -> String {
         let been = Kind::ALL.into_iter().filter(|kind| self.count(*kind) > 0);
         let words: Vec<String> = been.map(|kind| format!("{} {}", self.count(kind), kind.counted())).collect();
         if words.is_empty() { "no faults".to_owned() } else { words.join(", ") }
     }
 
-    /// How many kills there were; where faults take turns, how many of each kind.
+    /// Returns the number of kills. If faults come one at a time, returns the lowest count of any selected kind.
     pub(super) fn kills(&self, kinds: &Kinds) -> u32 {
         let turns = kinds.iter().filter(|_| kinds.take_turns()).map(|kind| self.count(kind));
         turns.min().unwrap_or(self.count(Kind::Kill))
@@ -88,7 +89,7 @@ impl Done {
     }
 }
 
-/// How a fault ends.
+/// The action that ends a fault.
 #[derive(Clone, Debug)]
 enum Undo {
     Start(usize),
@@ -105,13 +106,13 @@ pub(super) struct Chaos<'a> {
     kinds: Kinds,
     done: Done,
     restarts: Rc<RefCell<Vec<Duration>>>,
-    /// Counts the starts of each node, so that a wait for readiness knows whether it is still meant.
+    /// The number of starts of each node, so that a readiness wait can tell when it has been superseded.
     starts: Vec<Rc<Cell<u32>>>,
     undo: Vec<(Instant, Undo)>,
     next_victim: usize,
-    /// The only node whose files are harmed: more than a minority of damaged disks is more than anybody promises.
+    /// The only node whose files are corrupted. No guarantee covers corruption on more than a minority of the disks.
     harmed: usize,
-    /// Bits of it that were turned over.
+    /// The bits that are currently flipped on that node.
     flips: Vec<Flip>,
     turn: Option<Turn>,
     witness: &'a Witness,
@@ -133,8 +134,10 @@ impl<'a> Chaos<'a> {
         Chaos { cluster, rng, kinds, done, restarts, starts, undo, next_victim, harmed, flips, turn, witness, said }
     }
 
-    /// Breaks and mends until it is over; leaves everything healed and running. `each` is called all the time, with what
-    /// was done, how the cluster stands, and what is at work. It is over sooner once `is_stopped` says so.
+    /// Injects and heals faults until `until` is reached or `is_stopped` returns `true`, and leaves all nodes running
+    /// and connected.
+    ///
+    /// `on_tick` is called on every iteration with the results so far, the cluster and the active faults.
     pub(super) async fn run(
         mut self,
         until: Until,
@@ -194,7 +197,7 @@ impl<'a> Chaos<'a> {
             self.look_after().await?;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // Says who is not, and why.
+        // If a node is still not ready, this reports which one and why.
         self.cluster.ready(Duration::ZERO).await
     }
 
@@ -209,7 +212,8 @@ impl<'a> Chaos<'a> {
     async fn strike(&mut self) -> anyhow::Result<()> {
         let nodes = self.cluster.nodes.len();
         let away = self.cluster.nodes.iter().filter(|node| node.state != State::Up).count();
-        // Mostly a minority is away, so that there is progress to lose; sometimes more than that.
+        // Usually at most a minority is unavailable, so that the cluster makes progress that it could lose.
+        // Occasionally more are.
         let most = if self.rng.random_range(0..6) == 0 { nodes - 1 } else { (nodes - 1) / 2 };
         let may_lose_one = away < most.max(1);
         let goes_on = |undo: fn(&Undo) -> bool| self.undo.iter().any(|(_, pending)| undo(pending));
@@ -220,13 +224,14 @@ impl<'a> Chaos<'a> {
             Kind::Log => away < nodes,
             Kind::Full => away < nodes && !goes_on(|undo| matches!(undo, Undo::Grow(_))),
             Kind::Flip => nodes > 2 && may_lose_one && self.is_up(self.harmed),
-            // One wrong clock: of two that are wrong alike nobody could say which are right.
+            // Only one clock is wrong at a time: if two were wrong by the same amount, the nodes could not tell which
+            // are right.
             Kind::Clock => away < nodes && !goes_on(|undo| matches!(undo, Undo::Calendar(_))),
             Kind::Leader | Kind::LeaderPause | Kind::LeaderCut => false,
         };
         let mut possible: Vec<Kind> =
             Kind::ALL.into_iter().filter(|kind| self.kinds.has(*kind)).filter(is_possible).collect();
-        // Mostly what a cluster is made for; the rest happens on top of it.
+        // Prefer the common faults that a cluster is designed for; the others come on top of them.
         let is_usual = |kind: &Kind| matches!(kind, Kind::Kill | Kind::Pause | Kind::Cut | Kind::Region);
         if self.rng.random_range(0..3) > 0 && possible.iter().any(is_usual) {
             possible.retain(is_usual);
@@ -244,7 +249,9 @@ impl<'a> Chaos<'a> {
             Kind::Full => self.fill_disks()?,
             Kind::Flip => self.flip_bit().await?,
             Kind::Clock => self.move_clock()?,
-            Kind::Leader | Kind::LeaderPause | Kind::LeaderCut => unreachable!("they come one at a time"),
+            Kind::Leader | Kind::LeaderPause | Kind::LeaderCut => {
+                unreachable!("leader faults are injected one at a time")
+            }
         }
         self.done.counts[kind as usize] += 1;
         Ok(())
@@ -254,7 +261,7 @@ impl<'a> Chaos<'a> {
         self.cluster.nodes[node].state == State::Up
     }
 
-    /// The next node that is up: each in turn, so that every one is struck.
+    /// Returns the next running node in round-robin order, so that every node is affected.
     fn victim(&mut self) -> usize {
         loop {
             let victim = self.next_victim % self.cluster.nodes.len();
@@ -269,7 +276,7 @@ impl<'a> Chaos<'a> {
         let victim = self.victim();
         self.cluster.nodes[victim].kill().await?;
         let down = self.between(50, 1_500);
-        (self.said)(&format!("kill -9 n{}, start after {} ms", victim + 1, down.as_millis()));
+        (self.said)(&format!("kill -9 n{}, restart after {} ms", victim + 1, down.as_millis()));
         self.undo_in(down, Undo::Start(victim));
         Ok(())
     }
@@ -278,7 +285,7 @@ impl<'a> Chaos<'a> {
         let victim = self.victim();
         self.cluster.nodes[victim].stop()?;
         let time = self.between(50, 3_000);
-        (self.said)(&format!("stop n{} for {} ms", victim + 1, time.as_millis()));
+        (self.said)(&format!("pause n{} for {} ms", victim + 1, time.as_millis()));
         self.undo_in(time, Undo::Continue(victim));
         Ok(())
     }
@@ -286,17 +293,17 @@ impl<'a> Chaos<'a> {
     fn leave_log(&mut self) {
         let victim = self.victim();
         if self.rng.random_range(0..2) == 0 {
-            (self.said)(&format!("nobody reads the log of n{} any more", victim + 1));
+            (self.said)(&format!("close the log pipe of n{}", victim + 1));
             self.cluster.nodes[victim].read_log(Reading::Gone);
             return;
         }
         let time = self.between(500, 5_000);
-        (self.said)(&format!("the log of n{} is not read for {} ms", victim + 1, time.as_millis()));
+        (self.said)(&format!("stop reading the log of n{} for {} ms", victim + 1, time.as_millis()));
         self.cluster.nodes[victim].read_log(Reading::Stopped);
         self.undo_in(time, Undo::Read(victim));
     }
 
-    /// One disk, or sometimes all.
+    /// Simulates a full disk on one node, or occasionally on all.
     fn fill_disks(&mut self) -> anyhow::Result<()> {
         let all = (0..self.cluster.nodes.len()).filter(|node| self.is_up(*node)).collect();
         let full = if self.rng.random_range(0..4) == 0 { all } else { vec![self.victim()] };
@@ -304,13 +311,13 @@ impl<'a> Chaos<'a> {
             self.cluster.nodes[*node].limit_files(Some(FULL_FROM))?;
         }
         let time = self.between(200, 3_000);
-        (self.said)(&format!("the disk of {} is full for {} ms", names(&full), time.as_millis()));
+        (self.said)(&format!("fill the disk of {} for {} ms", names(&full), time.as_millis()));
         self.undo_in(time, Undo::Grow(full));
         Ok(())
     }
 
-    /// Of a running node, or of one that was stopped in good order: after a kill the newest records may look like a
-    /// write that never ended, whatever was wrong with them.
+    /// Flips a bit on a node that is running or was shut down gracefully. After a kill, corruption of the newest
+    /// records could be indistinguishable from a torn write.
     async fn flip_bit(&mut self) -> anyhow::Result<()> {
         let victim = self.harmed;
         let is_running = self.rng.random_range(0..2) == 0;
@@ -320,11 +327,11 @@ impl<'a> Chaos<'a> {
             self.undo_in(down, Undo::Start(victim));
         }
         let folder = self.cluster.nodes[victim].folder.join("data");
-        // A running node may have deleted the file since.
+        // A running node may have deleted the file in the meantime.
         if let Some(flip) = Flip::draw(&folder, &mut self.rng)?.filter(|flip| flip.turn().is_ok()) {
             let file = flip.file.strip_prefix(&folder).unwrap_or(&flip.file).display();
-            let when = if is_running { "while it runs" } else { "while it is down" };
-            (self.said)(&format!("a bit of n{}'s {file} flips at byte {}, {when}", victim + 1, flip.byte));
+            let when = if is_running { "while it is running" } else { "while it is down" };
+            (self.said)(&format!("flip a bit in n{}'s {file} at byte {}, {when}", victim + 1, flip.byte));
             self.flips.push(flip);
         }
         Ok(())
@@ -335,14 +342,14 @@ impl<'a> Chaos<'a> {
         let by = self.rng.random_range(-7_200..7_200);
         self.cluster.nodes[victim].move_clock(by)?;
         let time = self.between(1_000, 5_000);
-        (self.said)(&format!("the clock of n{} is {by} s off for {} ms", victim + 1, time.as_millis()));
+        (self.said)(&format!("shift the clock of n{} by {by} s for {} ms", victim + 1, time.as_millis()));
         self.undo_in(time, Undo::Calendar(victim));
         Ok(())
     }
 
     fn mend(&mut self, undo: Undo) -> anyhow::Result<()> {
         match undo {
-            // Somebody may have started it meanwhile.
+            // The node may already have been restarted.
             Undo::Start(node) if self.cluster.nodes[node].state == State::Down => {
                 self.cluster.nodes[node].start()?;
                 self.watch(node);
@@ -352,7 +359,7 @@ impl<'a> Chaos<'a> {
             Undo::Heal => self.cluster.links.heal(),
             Undo::Read(node) => self.cluster.nodes[node].read_log(Reading::On),
             Undo::Grow(nodes) => {
-                // One that was killed meanwhile has no limit any more.
+                // A node that was killed in the meantime no longer has a limit.
                 for node in nodes {
                     let node = &mut self.cluster.nodes[node];
                     if node.state != State::Down {
@@ -365,7 +372,7 @@ impl<'a> Chaos<'a> {
         Ok(())
     }
 
-    /// Sees to processes that stay out, or have ended by themselves.
+    /// Restarts nodes that are fenced or have exited on their own, and records unexpected exits.
     async fn look_after(&mut self) -> anyhow::Result<()> {
         if !self.flips.is_empty() && self.cluster.nodes[self.harmed].is_shut_out().await {
             self.cluster.nodes[self.harmed].kill().await?;
@@ -387,11 +394,11 @@ impl<'a> Chaos<'a> {
     }
 
     fn turn_bits_back(&mut self) -> std::io::Result<()> {
-        (self.said)(&format!("n{} does not serve damaged data; what was flipped is turned back", self.harmed + 1));
+        (self.said)(&format!("n{} refuses to serve corrupted data; restoring the flipped bits", self.harmed + 1));
         self.flips.drain(..).try_for_each(|flip| flip.turn_back())
     }
 
-    /// Notes how long the node that has just started takes until it serves.
+    /// Measures in the background how long a node that has just started takes to become ready.
     fn watch(&mut self, node: usize) {
         let start = self.starts[node].get() + 1;
         self.starts[node].set(start);
@@ -411,8 +418,8 @@ impl<'a> Chaos<'a> {
 }
 
 fn ended_by_itself(node: usize, status: ExitStatus, last_words: &str) -> String {
-    let last = last_words.lines().last().unwrap_or("it said nothing");
-    format!("n{} ended by itself ({status}): {last}", node + 1)
+    let last = last_words.lines().last().unwrap_or("no log output");
+    format!("n{} exited unexpectedly ({status}): {last}", node + 1)
 }
 
 fn names(nodes: &[usize]) -> String {

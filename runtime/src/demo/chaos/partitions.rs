@@ -1,4 +1,4 @@
-//! Which links are cut, how, and for how long.
+//! Network partition faults: chooses which links are blocked, how, and for how long.
 
 use rand::RngExt;
 
@@ -13,7 +13,7 @@ impl Chaos<'_> {
         let others: Vec<usize> = (0..nodes).filter(|node| *node != alone).collect();
         let words = match self.rng.random_range(0..if nodes > 3 { 6 } else { 4 }) {
             4.. => {
-                // Two sides, neither of which is a single node.
+                // Split into two groups of at least two nodes each.
                 let first = self.rng.random_range(0..nodes);
                 let size = self.rng.random_range(2..=nodes - 2);
                 let (left, right): (Vec<_>, Vec<_>) = (0..nodes).partition(|node| (node + first) % nodes < size);
@@ -27,28 +27,29 @@ impl Chaos<'_> {
             }
             1 => {
                 others.iter().for_each(|other| self.cluster.links.set(alone, *other, flow));
-                format!("everything from n{}", alone + 1)
+                format!("all traffic from n{}", alone + 1)
             }
             2 => {
                 others.iter().for_each(|other| self.cluster.links.set(*other, alone, flow));
-                format!("everything to n{}", alone + 1)
+                format!("all traffic to n{}", alone + 1)
             }
             _ => {
                 self.cluster.links.cut(&[alone], &others, flow);
-                format!("n{} from all", alone + 1)
+                format!("n{} from all others", alone + 1)
             }
         };
         self.heal_later(&words, flow, 100);
     }
 
-    /// Each region in turn, for long enough to see how it fares once it has noticed.
+    /// Isolates the regions in turn, each for long enough to observe its availability after it has detected the
+    /// partition.
     pub(super) fn cut_region(&mut self) {
         let region = self.done.count(Kind::Region) as usize % self.cluster.regions.len();
         let inside = self.cluster.regions[region].clone();
         let outside: Vec<usize> = (0..self.cluster.nodes.len()).filter(|node| !inside.contains(node)).collect();
         let flow = self.flow();
         self.cluster.links.cut(&inside, &outside, flow);
-        self.heal_later(&format!("region{} ({}) from all", region + 1, names(&inside)), flow, 2_000);
+        self.heal_later(&format!("region{} ({}) from all others", region + 1, names(&inside)), flow, 2_000);
     }
 
     fn flow(&mut self) -> Flow {
@@ -57,7 +58,7 @@ impl Chaos<'_> {
 
     fn heal_later(&mut self, words: &str, flow: Flow, after_ms_min: u64) {
         let time = self.between(after_ms_min, 3_000);
-        (self.said)(&format!("cut {words} ({flow:?}) for {} ms", time.as_millis()));
+        (self.said)(&format!("partition: block {words} ({flow:?}) for {} ms", time.as_millis()));
         self.undo_in(time, Undo::Heal);
     }
 }

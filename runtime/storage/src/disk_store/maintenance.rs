@@ -1,4 +1,4 @@
-//! What a store looks after once a second, and what it does when there is no room.
+//! The store's periodic maintenance, and its handling of a full disk.
 
 use quorate_core::types::id::LogPosition;
 use std::time::{Duration, Instant};
@@ -15,12 +15,13 @@ use crate::segments::{ReserveState, Upkeep};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Once a second: is there room, are these our directories, are the tables whole.
+    /// Runs once per second: checks free space and the directories, continues the scrub, and retries writes that found
+    /// the disk full.
     pub(super) fn go_round(&mut self) {
         self.next_round = Instant::now() + INTERVAL;
         if !self.looking {
             self.looking = true;
-            // The room that comes free is for the flush first.
+            // A pending flush gets any freed space before the reserve is refilled.
             let segments = self.store.segments().collect();
             self.preparer.send(Upkeep::Look { refill: !self.flush_again, segments });
         }
@@ -51,7 +52,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let is_beyond = self.figures.space.is_used_beyond(percent);
         if is_beyond && !self.store.is_full() {
             self.store.set_full(true);
-            let reason = format!("more than {percent} % of its disk are used, as storage.disk_full_stop allows");
+            let reason = format!("disk usage is above {percent}%, the limit set by storage.disk_full_stop");
             self.troubles.begin(TroubleKind::DiskFull, &self.folder, None, reason);
         }
         if self.store.is_full() && !is_beyond && reserve == ReserveState::Whole && !self.look_is_old {
@@ -62,26 +63,31 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let is_low = space.is_some_and(|space| space.is_low(percent, reserve_bytes));
         if is_low || reserve == ReserveState::Refused {
             let free = self.figures.space.free_bytes >> 20;
-            self.troubles.begin(TroubleKind::SpaceLow, &self.folder, None, format!("{free} MiB are left on its disk"));
+            self.troubles.begin(
+                TroubleKind::SpaceLow,
+                &self.folder,
+                None,
+                format!("only {free} MiB of disk space are left"),
+            );
         } else {
             self.troubles.end(TroubleKind::SpaceLow);
         }
     }
 
-    /// Somebody has deleted segments of the log that a restart would read: the tree takes over what they held, and nobody
-    /// will ask for them.
+    /// Handles log segments that were deleted externally but that a restart would read. Flushing their records to the
+    /// tree makes them unnecessary.
     pub(super) fn make_up_for(&mut self, mut missing: Vec<SegmentId>) {
-        // It may have been released meanwhile.
+        // The store may have released a segment since the check.
         missing.retain(|segment| self.store.segments().any(|held| held == *segment));
         let Some(first) = missing.first() else { return };
         if self.flushing.is_none() && self.store.tree_mut().exchange_memtable() {
-            let what = "is gone: what it held is written to the tree now";
-            warn!(ev = "disk.corrupt", segments = missing.len(), "segment {first} of the log {what}");
+            let what = "is missing; flushing its records to the tree";
+            warn!(ev = "disk.corrupt", segments = missing.len(), "log segment {first} {what}");
             self.send_flush(self.applied);
         }
     }
 
-    /// There is no room. What was kept for this moment is given up, and writes of clients are refused until it is back.
+    /// Handles a full disk: releases the space reserve, and rejects client writes until the reserve is restored.
     pub(super) fn run_full(&mut self, reason: &str) {
         if !self.store.is_full() {
             self.store.set_full(true);
@@ -89,7 +95,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
         self.look_is_old = self.looking;
         self.preparer.send(Upkeep::GiveUpReserve);
-        // What the tree takes over the log can give up.
+        // A flush lets the log release its segments.
         if self.flushing.is_none() && self.store.tree_mut().exchange_memtable() {
             self.send_flush(self.applied);
         }

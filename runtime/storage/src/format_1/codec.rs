@@ -20,7 +20,7 @@ pub(super) enum Operand {
     Fact(Fact),
 }
 
-/// `None` for bytes that are not an operand.
+/// Decodes a log operand. Returns `None` if the bytes are invalid.
 pub(super) fn decode_operand(mut bytes: Bytes) -> Option<Operand> {
     match bytes.try_get_u8().ok()? {
         1 => {
@@ -33,7 +33,7 @@ pub(super) fn decode_operand(mut bytes: Bytes) -> Option<Operand> {
     }
 }
 
-/// `None` for bytes that are not a record.
+/// Decodes a record. Returns `None` if the bytes are invalid.
 pub(super) fn decode_record(mut bytes: Bytes) -> Option<Record> {
     let hlc = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
     let node = NodeId(bytes.try_get_u32_le().ok()?);

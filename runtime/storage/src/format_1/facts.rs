@@ -70,7 +70,7 @@ enum Mode {
     Register,
 }
 
-/// A node's state in current terms.
+/// A node's state, translated to the current types.
 pub(crate) struct NodeState {
     pub(crate) identity: IdentityRecord,
     pub(crate) boot: Boot,
@@ -88,7 +88,7 @@ impl Facts {
         }
     }
 
-    /// `None` if the node never stored its identity.
+    /// Translates the facts. Returns `None` if the node never stored its identity.
     pub(super) fn translate(self) -> Result<Option<NodeState>, ConfigError> {
         let Self { identity, boot, leases, peers } = self;
         let Some(Identity { me, incarnation, founding, complete }) = identity else { return Ok(None) };
@@ -115,7 +115,7 @@ impl Founding {
 }
 
 impl NodeState {
-    /// The facts that a migrated tree holds.
+    /// Returns the facts to store in the migrated tree.
     pub(crate) fn facts(&self) -> impl Iterator<Item = storage_op::Fact> {
         use storage_op::Fact;
         let own = [Fact::Identity(self.identity.clone()), Fact::Boot(self.boot), Fact::Leases(self.leases)];
@@ -124,11 +124,12 @@ impl NodeState {
     }
 }
 
-/// Cluster rows that keep every partition on the replicas that hold its data.
+/// Returns cluster rows that keep every partition on the replicas that hold its data.
 ///
-/// Format 1 placed a keyspace with `n < rf` on the first `n` of the partition's `rf` replicas. Today such a keyspace
-/// has a placement of its own, on nodes that may hold none of its keys. The old replica sets are therefore stored as
-/// the result of a committed change in epoch 2. They depend only on the bootstrap record, so all nodes store the same.
+/// Format 1 placed a keyspace with `n < rf` on the first `n` of the partition's `rf` replicas. In the current format
+/// such a keyspace has its own placement, on nodes that may hold none of its keys. The old replica sets are therefore
+/// stored as the result of a committed change in epoch 2. They depend only on the bootstrap record, so all nodes store
+/// the same rows.
 fn placement_rows(founding: &config::Founding) -> Vec<ClusterRow> {
     let old = Placement::of(founding.members(), founding.partitions(), founding.rf(), &BTreeMap::new());
     let cluster = ClusterState::founded(founding.clone());

@@ -1,6 +1,6 @@
-//! Reads a store of format 1, as release 303aaef wrote it.
+//! Reads a store of format 1, as written by release 303aaef.
 //!
-//! The log has today's framing with another magic. The tree uses the same library, with these rows:
+//! The log has the current framing with a different magic number. The tree uses the same library, with these rows:
 //!
 //! ```text
 //! d | key       a record: see `codec`
@@ -34,14 +34,14 @@ const FACTS: &[u8] = b"sfacts";
 /// An opened store of format 1.
 pub(super) struct OldStore {
     tree: AnyTree,
-    /// The tree's folder, for messages.
+    /// The tree's directory, for error messages.
     folder: PathBuf,
     log: PathBuf,
-    /// The log position that the tree stands for.
+    /// The log position up to which the tree is flushed.
     applied: LogPosition,
 }
 
-/// What a store of format 1 holds besides its records.
+/// The contents of a format 1 store, apart from its records.
 pub(super) struct Summary {
     /// `None` if the node never wrote anything durably.
     pub(super) node: Option<NodeState>,
@@ -49,21 +49,21 @@ pub(super) struct Summary {
     pub(super) last: LogPosition,
     /// Acknowledged records that cannot be read.
     pub(super) lost: Vec<Lost>,
-    /// An upper bound of the number of keys.
+    /// An upper bound on the number of keys.
     pub(super) records: u64,
-    /// Bytes of the tables, and of the log records that they lack.
+    /// The size of the tables plus the log records that are not yet in them.
     pub(super) bytes: u64,
 }
 
 impl OldStore {
-    /// Opens the store in `data_dir`. `tree` is its tree's folder, or a view of that folder.
+    /// Opens the store in `data_dir`. `tree` is its tree directory, or a view of that directory.
     pub(super) fn open(data_dir: &Path, tree: &Path, options: &LsmOptions) -> Result<Self, StartError> {
         let folder = data_dir.join("tree");
         let (tree, applied) = open_tree(tree, options).map_err(|fault| start_error(&folder, fault))?;
         Ok(Self { tree, folder, log: data_dir.join("log"), applied })
     }
 
-    /// Reads the facts, and the whole log beyond the tree.
+    /// Reads the facts, and the whole log after the tree's position.
     pub(super) fn summary(&self) -> Result<Summary, StartError> {
         let mut facts = match fenced(|| self.tree.get(FACTS, SeqNo::MAX)).map_err(|fault| self.failed(fault))? {
             Some(row) => postcard::from_bytes(&row).map_err(|_| self.damaged("the node's state cannot be decoded"))?,
@@ -83,12 +83,12 @@ impl OldStore {
         let node =
             facts.translate().map_err(|error| self.damaged(&format!("the bootstrap record is invalid: {error}")))?;
         if node.is_none() && lost.is_empty() && last > LogPosition::ZERO {
-            return Err(self.damaged("it has records but no identity"));
+            return Err(self.damaged("the store has records but no node identity"));
         }
         Ok(Summary { node, last, lost, records, bytes })
     }
 
-    /// Passes on every record of the tree. Each key comes once.
+    /// Calls `on_record` with every record of the tree, once per key.
     pub(super) fn read_tree(
         &self,
         mut on_record: impl FnMut(Key, Record) -> Result<(), StartError>,
@@ -105,7 +105,8 @@ impl OldStore {
         }
     }
 
-    /// Passes on every record of the log beyond the tree, to be merged with what came before.
+    /// Calls `on_record` with every log record after the tree's position. The caller must merge them with earlier
+    /// records.
     pub(super) fn read_log(
         &self,
         mut on_record: impl FnMut(Key, Record) -> Result<(), StartError>,
@@ -150,7 +151,9 @@ fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPositio
         return Err(Fault { kind: FaultKind::Refused, reason: reason.to_owned() });
     }
     let applied = match row(APPLIED_OF_FORMAT_1)? {
-        Some(row) => u64::from_le_bytes(row[..].try_into().map_err(|_| Fault::damaged("its position is invalid"))?),
+        Some(row) => {
+            u64::from_le_bytes(row[..].try_into().map_err(|_| Fault::damaged("the tree's log position is invalid"))?)
+        }
         None => 0,
     };
     Ok((tree, LogPosition(applied)))

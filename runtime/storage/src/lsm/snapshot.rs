@@ -1,4 +1,4 @@
-//! The tree as of one position: what a thread reads beside the store, and what it means when it cannot.
+//! Snapshots of the LSM tree for reads on other threads, and the handling of read failures.
 
 use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::compactor::name_damage;
 use crate::fault::{Fault, FaultKind, fenced};
 use crate::loss::Loss;
 
-/// The tree as of one position, for a thread that reads beside the store.
+/// A snapshot of the tree at one log position, which another thread can read concurrently with the store.
 pub struct Moment {
     pub(super) tree: AnyTree,
     pub(super) folder: PathBuf,
@@ -27,20 +27,20 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Which one.
+    /// Returns the snapshot's log position.
     pub fn position(&self) -> LogPosition {
         self.position
     }
 
-    /// As [`Tree::scan`], of the rows as they were at this moment.
+    /// Like `Tree::scan`, but reads the rows as of this snapshot.
     ///
     /// # Errors
-    /// As there.
+    /// The same as for `Tree::scan`.
     pub fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         let mut from = BytesMut::from(&range.encode()[..]);
         if let Some(after) = after {
             from.extend_from_slice(after);
-            // The next name there can be.
+            // Appending a zero byte gives the smallest key greater than `after`.
             from.extend_from_slice(&[0]);
         }
         let read = || {
@@ -50,7 +50,7 @@ impl Moment {
                 if !name.starts_with(&range.encode()) {
                     break;
                 }
-                // Copied: blocks are larger than most rows, and a piece may be kept for long.
+                // Copy the key: a block is larger than most rows, and the result may be kept for a long time.
                 let key = Bytes::copy_from_slice(&name[RowRange::ENCODED_BYTES..]);
                 let value = match decode(range.kind, Bytes::from(value)) {
                     Ok(value) => value,
@@ -74,7 +74,8 @@ impl Moment {
     }
 }
 
-/// A row between these names could not be read: what that means to the store; the board is told which table is to blame.
+/// Converts a failed read between the row keys `from` and `to` into a store error. For corruption, also raises an alarm
+/// for the table responsible.
 pub(super) fn unreadable(
     tree: &AnyTree,
     folder: &Path,
@@ -83,7 +84,7 @@ pub(super) fn unreadable(
     fault: &Fault,
 ) -> StoreError {
     match fault.kind {
-        // Nobody knows what is there, but it may well be known again: too many open files, or no memory.
+        // A transient failure, such as too many open files or no memory. A later read may succeed.
         FaultKind::Passing => StoreError::Io,
         FaultKind::Refused | FaultKind::Damaged => {
             let holds = |table: &&lsm_tree::Table| {

@@ -1,4 +1,4 @@
-//! Builds the new tree and the new log of a migration, beside the old ones.
+//! Builds the new tree and the new log of a migration, next to the old ones.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::lsm::{APPLIED_OF_FORMAT_1, LsmOptions, LsmTree, TreeOpenError};
 use crate::recovery::{DiskOptions, StartError};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The size of the new log's first segment. It takes one small record; the node then adds segments of normal size.
+/// The size of the new log's first segment. It holds one small record; the node then adds segments of normal size.
 const SEGMENT_BYTES: u32 = 64 << 10;
 
 /// Writes records into the new tree, one memtable at a time.
@@ -34,12 +34,12 @@ struct TreeWriter {
     tree: LsmTree,
     cluster: ClusterState,
     memtable_bytes: u64,
-    /// How many data rows the tree has, tombstones included.
+    /// The number of data rows in the tree, including tombstones.
     rows: u64,
     progress: Progress,
 }
 
-/// Logs how far a phase has got, at intervals.
+/// Periodically logs the progress of a phase.
 struct Progress {
     verb: &'static str,
     done: u64,
@@ -47,7 +47,7 @@ struct Progress {
     logged_at: Instant,
 }
 
-/// Builds both durably, and returns the number of data rows.
+/// Durably builds the new tree and log, and returns the number of data rows.
 pub(super) fn build(
     layout: &Layout,
     old: &OldStore,
@@ -90,7 +90,7 @@ impl TreeWriter {
         self.on_record()
     }
 
-    /// Merges a record with what the tree has for its key.
+    /// Merges a record with the tree's existing record for its key.
     fn merge(&mut self, key: Key, record: Record) -> io::Result<()> {
         let done = self.apply(Step::Merge { row: self.row_of(key)?, record })?;
         self.rows += u64::from(matches!(done, Done::Merged { old, .. } if old.is_absent()));
@@ -110,7 +110,7 @@ impl TreeWriter {
     }
 
     fn row_of(&self, key: Key) -> io::Result<Row> {
-        let place = self.cluster.place(&key).ok_or_else(|| io::Error::other("a stored key is in no keyspace"))?;
+        let place = self.cluster.place(&key).ok_or_else(|| io::Error::other("a stored key belongs to no keyspace"))?;
         Ok(Row::data(place.group, place.partition, key))
     }
 
@@ -179,7 +179,7 @@ fn write_log(layout: &Layout, tree: LsmTree, fact: Fact, options: &DiskOptions) 
         FileDisk::open(&layout.new_log).map_err(|error| with_cause(error.is_for_want_of_room(), error.to_string()))?;
     let (mut store, _) = Store::open(&mut disk, tree, options).map_err(io::Error::other)?;
     let ended = store.submit(StoreToken { owner: Owner::Host, number: 0 }, StoreOp::step(Step::Fact(Box::new(fact))));
-    assert!(ended.is_none(), "a new log takes a record");
+    assert!(ended.is_none(), "a new log accepts a record");
     let batch = store.seal().expect("a record is waiting");
     batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)).map_err(|error| match disk.last_failure() {
         Some(failure) => with_cause(is_passing(&failure.error), failure.to_string()),
@@ -214,7 +214,7 @@ fn io_error(fault: Fault) -> io::Error {
     with_cause(fault.kind == FaultKind::Passing, fault.reason)
 }
 
-/// The kind decides whether the node waits for free space or exits.
+/// Builds an I/O error. Its kind decides whether the node waits for free space or exits.
 fn with_cause(is_disk_full: bool, cause: String) -> io::Error {
     io::Error::new(if is_disk_full { ErrorKind::StorageFull } else { ErrorKind::Other }, cause)
 }

@@ -19,25 +19,27 @@ pub(super) fn discard(layout: &Layout) -> io::Result<()> {
     clear(&layout.new_log)
 }
 
-/// Makes the new copy the valid one.
+/// Commits the migration: from now on, the new copy is authoritative.
 pub(super) fn commit(layout: &Layout) -> io::Result<()> {
     fs::rename(&layout.new_log, &layout.committed_log)
 }
 
-/// Replaces the old files by those of a committed migration, wherever an earlier attempt stopped.
+/// Replaces the old files with those of a committed migration, resuming wherever an earlier attempt stopped.
 pub(super) fn install(layout: &Layout, options: &LsmOptions) -> Result<(), StartError> {
     let install = || {
         // The commit must be durable before anything is deleted, even if an earlier process made it.
         sync(&layout.log)?;
         install_tree(layout)?;
-        // If the new tree was deleted by hand, the old tree is still here and needs its log. This refuses it.
+        // If the new tree was deleted by hand, the old tree is still here and needs its log. Opening it fails, which
+        // keeps that log.
         open_tree(&layout.tree, options)?;
         install_log(layout)
     };
     install().map_err(|error| layout.failed(error))
 }
 
-/// The folder of tables moves first. While it is still in the new tree, all files outside belong to the old one.
+/// Installs the new tree. Its tables directory moves first: until it has moved, all files outside the new tree belong
+/// to the old one.
 fn install_tree(layout: &Layout) -> io::Result<()> {
     let Layout { tree, new_tree, .. } = layout;
     if new_tree.join(TABLES).exists() {
@@ -56,7 +58,8 @@ fn install_tree(layout: &Layout) -> io::Result<()> {
     sync(tree)
 }
 
-/// The new log has one segment. While it has not moved, all segments outside belong to the old log.
+/// Installs the new log, which has one segment. Until that has moved, all segments outside the new log belong to the
+/// old one.
 fn install_log(layout: &Layout) -> io::Result<()> {
     let Layout { log, committed_log, .. } = layout;
     if let Some(segment) = names_in(committed_log)?.iter().find(|name| segment_of(name).is_some()) {
@@ -68,7 +71,7 @@ fn install_log(layout: &Layout) -> io::Result<()> {
     sync(log)
 }
 
-/// Durably deletes all segments in a folder.
+/// Durably deletes all segments in a directory.
 pub(super) fn delete_segments(log: &Path) -> io::Result<()> {
     for name in names_in(log)?.iter().filter(|name| segment_of(name).is_some()) {
         fs::remove_file(log.join(name))?;
@@ -82,7 +85,7 @@ fn move_entry(name: &str, from: &Path, to: &Path) -> io::Result<()> {
     sync(from)
 }
 
-/// Deletes a file or a folder, if it exists.
+/// Deletes a file or a directory, if it exists.
 fn delete(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),

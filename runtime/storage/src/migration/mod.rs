@@ -31,7 +31,7 @@ use crate::read_only::LogView;
 use crate::recovery::{DiskOptions, StartError};
 use crate::reserve::Space;
 
-/// How far a data directory is from the current formats.
+/// The migration stage of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// It is empty or needs no migration.
@@ -50,22 +50,22 @@ pub struct Migration {
     _lock: DirectoryLock,
 }
 
-/// The folders that a migration works in.
+/// The directories that a migration uses.
 struct Layout {
     data_dir: PathBuf,
     log: PathBuf,
     tree: PathBuf,
     new_log: PathBuf,
     new_tree: PathBuf,
-    /// The name of `new_log` from the commit on.
+    /// The name of `new_log` after the commit.
     committed_log: PathBuf,
 }
 
 impl Stage {
-    /// Finds out the stage without writing anything.
+    /// Determines the stage without writing anything.
     ///
     /// # Errors
-    /// The log cannot be read, or has a format that this release does not know.
+    /// Fails if the log cannot be read, or has a format that this release does not support.
     pub(super) fn of(data_dir: &Path) -> Result<Self, StartError> {
         let layout = Layout::of(data_dir);
         if layout.committed_log.is_dir() {
@@ -105,12 +105,12 @@ impl Migration {
         }
     }
 
-    /// Whose data it is; `None` if the node never stored its identity.
+    /// Returns the identity of the node that owns the data, or `None` if it never stored one.
     pub fn identity(&self) -> Option<&IdentityRecord> {
         self.summary.node.as_ref().map(|node| &node.identity)
     }
 
-    /// Acknowledged records of the old log that cannot be read.
+    /// Returns the acknowledged records of the old log that cannot be read.
     pub fn lost(&self) -> &[Lost] {
         &self.summary.lost
     }
@@ -165,7 +165,7 @@ impl Layout {
     }
 }
 
-/// Fails if the disk has no room for a copy of `bytes` of data, so that retries do not fill it again and again.
+/// Fails if the disk has no space for a copy of `bytes` of data, so that retries do not fill it repeatedly.
 pub fn check_space(data_dir: &Path, bytes: u64) -> Result<(), DirectoryError> {
     let layout = Layout::of(data_dir);
     let Some(Space { free_bytes, .. }) = Space::around(&layout.tree) else { return Ok(()) };
@@ -178,7 +178,8 @@ pub fn check_space(data_dir: &Path, bytes: u64) -> Result<(), DirectoryError> {
     Err(failed(data_dir, io::Error::new(ErrorKind::StorageFull, reason)))
 }
 
-/// A failure to write the new copy. It never counts as damage, since the data itself is intact.
+/// Builds the error for a failure to write the new copy. It never counts as corruption, because the data itself is
+/// intact.
 fn failed(data_dir: &Path, cause: io::Error) -> DirectoryError {
     let kind = if is_passing(&cause) { ErrorKind::StorageFull } else { cause.kind() };
     let source = io::Error::new(kind, format!("{cause}; no data was lost, and the migration can be tried again"));

@@ -1,15 +1,16 @@
-//! Plants bugs: `quorate-switches SOURCE COPY SKIPPED`.
+//! Mutant generator: `quorate-switches SOURCE COPY SKIPPED`.
 //!
-//! Reads every Rust file of the folder SOURCE and writes it to COPY with small bugs in it, each behind a switch: where
-//! `a < b` stood, `(if crate::switch(7) { a <= b } else { a < b })` stands now. With all switches off the copy does what the
-//! original does. Prints one line of JSON for each bug: number, file, line, operator, and what it changes.
+//! Copies every Rust file in the directory SOURCE to COPY and inserts mutants, each behind a runtime switch. For
+//! example, `a < b` becomes `(if crate::switch(7) { a <= b } else { a < b })`. With all switches off, the copy behaves
+//! like the original. For each mutant it prints one line of JSON with the number, file, line, operator and mutated
+//! code.
 //!
-//! Lines stay where they are, so an error of the compiler names the line of the original. A bug whose number stands in the
-//! file SKIPPED is left out and keeps its number: not everything that can be written has a type.
+//! Line numbers are preserved, so compiler errors refer to the original lines. Mutants listed in the file SKIPPED are
+//! omitted but keep their numbers. This is needed because not every mutant type-checks.
 //!
-//! Operators, after those of cargo-mutants: comparisons off by one or the other way round, `&&` for `||`, conditions and
-//! guards negated, `+` for `-`, statements dropped, neighbouring statements swapped, functions that do nothing or say the
-//! same whatever they are asked.
+//! The operators follow cargo-mutants: off-by-one and inverted comparisons, `&&` for `||`, negated conditions and
+//! guards, `+` for `-`, dropped statements, swapped adjacent statements, and functions that return immediately or
+//! return a constant.
 
 use proc_macro2::Span;
 use std::collections::BTreeSet;
@@ -23,22 +24,24 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [source, copy, skipped] = &arguments[..] else { panic!("usage: quorate-switches SOURCE COPY SKIPPED") };
     let skipped = fs::read_to_string(skipped).unwrap_or_default();
-    let skipped: BTreeSet<usize> = skipped.split_whitespace().map(|number| number.parse().expect("a number")).collect();
+    let skipped: BTreeSet<usize> =
+        skipped.split_whitespace().map(|number| number.parse().expect("SKIPPED contains only numbers")).collect();
     let (source, copy) = (Path::new(source), Path::new(copy));
     let mut files = Vec::new();
     list(source, &mut files);
     files.sort();
     let mut next = 1;
     for file in files {
-        let text = fs::read_to_string(&file).expect("a text");
+        let text = fs::read_to_string(&file).expect("the source file is readable");
         let mut finder = Finder { text: &text, bugs: Vec::new() };
-        // Tests are no part of what is judged by them; and the lists of marks decide nothing.
-        let name = file.strip_prefix(source).expect("it lies there").to_string_lossy().into_owned();
-        if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str()) {
-            finder.visit_file(&syn::parse_file(&text).expect("it compiles"));
+        // Do not mutate tests, or the coverage point tables, which affect no behavior.
+        let name = file.strip_prefix(source).expect("the file is under SOURCE").to_string_lossy().into_owned();
+        if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
+        {
+            finder.visit_file(&syn::parse_file(&text).expect("the source file parses"));
         }
         let mut bugs = finder.bugs;
-        // What encloses another comes first.
+        // Sort an enclosing range before the ranges within it.
         bugs.sort_by_key(|bug| (bug.range.0, usize::MAX - bug.range.1));
         for bug in &mut bugs {
             bug.number = next;
@@ -54,14 +57,15 @@ fn main() {
         bugs.retain(|bug| !skipped.contains(&bug.number));
         let (planted, _) = plant(&text, (0, text.len()), &bugs);
         let place = copy.join(&name);
-        fs::create_dir_all(place.parent().expect("a folder")).expect("a folder to write to");
-        fs::write(place, planted).expect("a file to write to");
+        fs::create_dir_all(place.parent().expect("the output file has a parent directory"))
+            .expect("the output directory can be created");
+        fs::write(place, planted).expect("the output file can be written");
     }
 }
 
 fn list(folder: &Path, into: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder of sources") {
-        let path = entry.expect("an entry").path();
+    for entry in fs::read_dir(folder).expect("the source directory is readable") {
+        let path = entry.expect("the directory entry is readable").path();
         if path.is_dir() {
             list(&path, into);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -73,9 +77,9 @@ fn list(folder: &Path, into: &mut Vec<PathBuf>) {
 struct Bug {
     number: usize,
     operator: &'static str,
-    /// From where to where it reaches, in bytes.
+    /// The byte range of the mutated code.
     range: (usize, usize),
-    /// What stands there when it is switched on.
+    /// The code that runs when the switch is on.
     on: String,
     form: Form,
 }
@@ -84,11 +88,12 @@ struct Bug {
 enum Form {
     Expression,
     Statement,
-    /// Something that comes before, and what follows stays.
+    /// Code inserted before a statement, which itself is unchanged.
     Before,
 }
 
-/// The text of a range with its bugs, and how many of them were used. Nothing of what is written has a line break of its own.
+/// Returns the text of a range with its mutants inserted, and the number of mutants consumed. The inserted code
+/// contains no line breaks.
 fn plant(text: &str, (from, to): (usize, usize), bugs: &[Bug]) -> (String, usize) {
     let (mut out, mut at, mut used) = (String::new(), from, 0);
     while let Some(bug) = bugs.get(used).filter(|bug| bug.range.1 <= to) {
@@ -114,14 +119,19 @@ struct Finder<'text> {
 impl Finder<'_> {
     fn range(&self, span: Span) -> (usize, usize) {
         let range = span.byte_range();
-        // Columns count characters, and so do these ranges where the parser saw the text as a whole.
+        // These ranges are byte offsets only because the parser saw the whole file at once.
         (range.start, range.end)
     }
 
-    /// What stands somewhere, without comments, which would end a line that is no line any more.
+    /// Returns the source text of a span on one line. Comments are removed, since they would swallow the rest of that
+    /// line.
     fn at(&self, span: Span) -> String {
         let (from, to) = self.range(span);
-        self.text[from..to].lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join(" ")
+        self.text[from..to]
+            .lines()
+            .map(|line| line.split("//").next().unwrap_or_default())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     fn add(&mut self, operator: &'static str, span: Span, on: String, form: Form) {
@@ -150,12 +160,14 @@ impl Finder<'_> {
 
     fn statements(&mut self, block: &syn::Block) {
         let does = |statement: &Stmt| match statement {
-            Stmt::Expr(expression, Some(_)) => matches!(expression, Expr::MethodCall(_) | Expr::Call(_) | Expr::Assign(_))
-                || matches!(expression, Expr::Binary(binary) if self.at(binary.op.span()).ends_with('=')),
+            Stmt::Expr(expression, Some(_)) => {
+                matches!(expression, Expr::MethodCall(_) | Expr::Call(_) | Expr::Assign(_))
+                    || matches!(expression, Expr::Binary(binary) if self.at(binary.op.span()).ends_with('='))
+            }
             _ => false,
         };
         let does: Vec<bool> = block.stmts.iter().map(does).collect();
-        // Each is swapped with one neighbour at most: what is planted lies in each other or apart.
+        // Swap each statement with at most one neighbor, so that mutant ranges are either nested or disjoint.
         let mut swapped = false;
         for (at, statement) in block.stmts.iter().enumerate() {
             swapped = does[at] && !swapped && does.get(at + 1) == Some(&true);
@@ -173,7 +185,7 @@ impl Finder<'_> {
     }
 }
 
-/// The operator that stands in the place of another.
+/// Returns the replacement for a comparison operator, and the name of the mutation.
 fn turned(operator: &BinOp) -> Option<(&'static str, &'static str)> {
     Some(match operator {
         BinOp::Lt(_) => ("<=", "off by one"),

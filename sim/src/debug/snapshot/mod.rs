@@ -20,25 +20,27 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x02";
 
-/// Why a snapshot cannot be gone on with.
+/// The reason why a snapshot cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// It is no snapshot, or of another version of the format.
+    /// The bytes are not a snapshot, or use an unsupported format version.
     Format,
-    /// Another build wrote it.
+    /// A different build wrote the snapshot.
     OtherBuild {
-        /// Which.
+        /// The fingerprint of that build.
         core: String,
     },
-    /// It is damaged.
+    /// The snapshot is corrupt.
     Damaged,
 }
 
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Format => f.write_str("not a snapshot of this version of the format"),
-            Self::OtherBuild { core } => write!(f, "the snapshot is of another build ({core}): replay from the start"),
+            Self::Format => f.write_str("not a snapshot, or an unsupported format version"),
+            Self::OtherBuild { core } => {
+                write!(f, "the snapshot was written by another build ({core}); replay the run from the start")
+            }
             Self::Damaged => f.write_str("the snapshot is damaged"),
         }
     }
@@ -72,7 +74,7 @@ struct Header {
 }
 
 impl Session {
-    /// The whole world as bytes. `core` names the build, as traces do; see [`crate::build_fingerprint`].
+    /// Serializes the whole session. `core` identifies the build, as in traces; see [`crate::build_fingerprint`].
     pub fn save(&self, core: &str) -> Vec<u8> {
         let header = Header {
             core: core.to_owned(),
@@ -81,8 +83,8 @@ impl Session {
             plan: original_plan(self.plan(), &self.edits),
             edits: self.edits.clone(),
         };
-        let header = serde_json::to_vec(&header).expect("a header is plain data");
-        seal(&header, &postcard::to_allocvec(&*self.world).expect("a world is plain data"))
+        let header = serde_json::to_vec(&header).expect("the header is serializable");
+        seal(&header, &postcard::to_allocvec(&*self.world).expect("the world is serializable"))
     }
 
     /// Continues exactly the run that [`Self::save`] wrote with the same `core`. [`Self::resume`] also accepts snapshots
@@ -183,7 +185,7 @@ mod tests {
         session
     }
 
-    /// A snapshot of build "old" with a changed header, and a state that no build can decode.
+    /// Returns a snapshot from build "old" with a changed header, and a state that no build can decode.
     fn snapshot_with(change: impl FnOnce(&mut Value)) -> Vec<u8> {
         let (header, _) = parse(&session_at_event_100().save("old")).unwrap();
         let mut header = serde_json::to_value(header).unwrap();

@@ -1,11 +1,11 @@
-//! The clients: who asks what, how long they wait, and what they make of the answers.
+//! The simulated clients: their requests, their timeouts and their handling of responses.
 //!
-//! A client does one operation at a time. An operation may take several calls: a retry with the same id at the same
-//! coordinator while the first call is still open, or a retry that presents the version which an indeterminate answer
-//! named. All of them are one operation in the history, from the first call to the last answer.
+//! A client runs one operation at a time. An operation may take several calls: a retry with the same request ID at the
+//! same coordinator while the first call is still open, or a retry that presents the version named in a response with
+//! an unknown outcome. In the history they form one operation, from the first call to the last response.
 //!
-//! A call belongs to a connection, and so to one process: if that process dies, the call is reset, and nothing of it is
-//! asked of the next process. A client that gives up closes its connection, and the node learns of it.
+//! A call belongs to a connection, and therefore to one process. If that process dies, the call is reset and is not
+//! resent to the next process. A client that times out closes its connection, and the node is told.
 
 mod requests;
 
@@ -28,23 +28,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// All clients, their operations and their calls.
+/// All clients, with their operations and calls.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Clients {
     clients: Vec<Client>,
-    /// What the latencies follow from.
+    /// The seed from which client latencies are derived.
     seed: u64,
     latency: Latency,
     patience: Patience,
-    /// Those of the plan, and then those that were added.
+    /// The plan's operations, followed by those added during the run.
     #[serde(with = "crate::as_json")]
     ops: Arc<Vec<Op>>,
     planned: u32,
-    /// When one of the plan has last ended.
+    /// The time at which a planned operation last ended.
     pub(crate) last_planned_end: u64,
-    /// The number of the next operation that is not in the plan.
+    /// The number for the next operation that is added during the run.
     next_number: u32,
-    /// For each operation the number of its key.
+    /// The key number of each operation.
     op_keys: Table<u32>,
     progress: Table<Progress>,
     calls: Table<CallRecord>,
@@ -53,56 +53,57 @@ pub(crate) struct Clients {
 /// One client.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Client {
-    /// Operations whose time has come while it was busy.
+    /// Operations that became due while the client was busy.
     waiting: VecDeque<u32>,
     active: Option<u32>,
-    /// Some of its operations carry what it has seen: only then is it kept.
+    /// Whether any of the client's operations sends a causal context. Only then are contexts stored.
     presents: bool,
-    /// What it last saw of each key that a chain keeps: its value, if there was one.
+    /// For each chain key, the value that the client last saw, or `None` if the key was absent.
     held: BTreeMap<u32, Option<Bytes>>,
-    /// What it last saw of each key: as it read it, and as it was told to say so. The first is what the second must mean.
+    /// For each key, the version that the client last saw and the context token that it received. The token must stand
+    /// for that version.
     seen: BTreeMap<u32, (Summary, CausalContext)>,
 }
 
-/// One call.
+/// One call: a single attempt at an operation.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct CallRecord {
     op: u32,
     node: u32,
-    /// The process that its connection leads to.
+    /// The generation of the process that the connection leads to.
     generation: u32,
-    /// Which of the operation's calls it is.
+    /// The attempt number within the operation.
     attempt: u32,
-    /// Its node has it and has not answered.
+    /// Whether the node has received the call and not yet answered.
     open: bool,
 }
 
-/// How far an operation has come.
+/// The state of one operation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Progress {
     invoke: u64,
     ret: Option<u64>,
-    /// Absent until it is done.
+    /// The outcome, or `None` until the operation ends.
     ending: Option<Ending>,
     version: Option<Version>,
-    /// What a read returned: of a key of siblings all that stands.
+    /// The values that a read returned. For a key with siblings, all of them.
     values: Vec<Bytes>,
     acks: u8,
     hints: u8,
     via: u32,
-    /// Calls that may still be answered.
+    /// The calls that may still be answered.
     outstanding: Vec<u32>,
     attempts: u32,
-    /// Words between client and node so far.
+    /// The number of messages between client and node so far.
     words: u32,
-    /// A call of it may have had an effect.
+    /// Whether any of the calls may have taken effect.
     uncertain: bool,
-    /// What an indeterminate answer named.
+    /// The version named in a response with an unknown outcome.
     named: Option<Version>,
     retried: bool,
-    /// What its client had seen when it began, if it says so: all its calls say the same.
+    /// The client's causal context at the start of the operation, if it sends one. All calls send the same.
     context: Option<(Summary, CausalContext)>,
-    /// What a swap compares with, and what it found instead.
+    /// The value that a compare-and-set expects, and (`found`) the value that it found instead.
     expected: Option<Bytes>,
     found: Option<Option<Bytes>>,
 }
@@ -128,14 +129,14 @@ impl Clients {
         }
     }
 
-    /// Puts all that the plan wants of clients on the agenda.
+    /// Schedules all operations of the plan.
     pub(crate) fn schedule(&self, cx: &mut Context) {
         for (index, op) in self.ops.iter().enumerate() {
             cx.at(op.at, 0, Event::Op { op: OpName { index: index as u32, number: op.op } });
         }
     }
 
-    /// From here on latencies are drawn from another seed.
+    /// Derives latencies from another seed from now on.
     pub(crate) fn reseed(&mut self, seed: u64) {
         self.seed = Stream::new(seed, Purpose::Client, 0).word();
     }
@@ -149,7 +150,7 @@ impl Clients {
         Call { index: call, node, op: self.ops[op as usize].op, attempt }
     }
 
-    /// An operation as it was asked for, and the number of its key.
+    /// Returns an operation as planned, and the number of its key.
     pub(crate) fn op(&self, op: u32) -> (&Op, u32) {
         (&self.ops[op as usize], self.op_keys[op as usize])
     }
@@ -158,12 +159,12 @@ impl Clients {
         self.progress[op as usize].ending
     }
 
-    /// How many operations there are.
+    /// Returns the number of operations.
     pub(crate) fn count(&self) -> usize {
         self.ops.len()
     }
 
-    /// How many operations are not done.
+    /// Returns the number of operations that have not ended.
     pub(crate) fn open(&self) -> usize {
         self.progress.iter().filter(|progress| progress.ending.is_none()).count()
     }
@@ -172,7 +173,8 @@ impl Clients {
         self.progress.iter().all(|progress| progress.ending.is_some())
     }
 
-    /// How long the next word between an operation's client and its node takes: it follows from the operation alone.
+    /// Returns the latency of the next message between an operation's client and its node. It is independent of all
+    /// other operations.
     fn op_latency(&mut self, op: u32) -> u64 {
         let progress = &mut self.progress[op as usize];
         progress.words += 1;
@@ -180,7 +182,7 @@ impl Clients {
         Dice(self.seed ^ identity.rotate_left(24)).latency(&self.latency)
     }
 
-    /// The time of an operation has come.
+    /// Starts an operation that has become due, or queues it if its client is busy.
     pub(crate) fn op_due(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
         let client = &mut self.clients[self.ops[op as usize].client as usize];
         match client.active {
@@ -220,7 +222,7 @@ impl Clients {
         }
     }
 
-    /// Sends a call of an operation to a node.
+    /// Sends one call for `op` to node `via`.
     fn call(&mut self, cx: &mut Context, hosts: &Hosts, op: u32, via: u32) -> Call {
         let call = self.calls.len() as u32;
         let generation = hosts.generation(via as usize);
@@ -234,13 +236,14 @@ impl Clients {
         let (latency, call) = (self.op_latency(op), self.call_name(call));
         cx.at(cx.now + latency, via as usize, Event::Ask { call });
         let Patience { client, request, .. } = self.patience;
-        // The last reads wait for their answers, whatever clients did before.
+        // Operations added during the run, such as the final reads, wait for their responses even if the plan's clients
+        // time out early.
         let patience = if op < self.planned { client } else { client.max(10 * request) };
         cx.at(cx.now + patience, via as usize, Event::GaveUp { call });
         call
     }
 
-    /// A call arrives at its node: what the node is asked, if that process still runs.
+    /// Handles the arrival of a call. Returns the input for the node, if the process is still running.
     pub(crate) fn ask(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
         let CallRecord { op, node, generation, .. } = self.calls[call as usize];
         if !hosts.runs(node as usize, generation) {
@@ -258,7 +261,7 @@ impl Clients {
         CallId { connection: u64::from(self.ops[op as usize].client), sequence: u64::from(call) }
     }
 
-    /// A node has said something, or died: clients hear of it a little later.
+    /// Handles a node's reply or crash, which reaches the affected clients after a delay.
     pub(crate) fn told(&mut self, cx: &mut Context, said: Said) {
         match said {
             Said::Answer { call, heard } => {
@@ -275,7 +278,7 @@ impl Clients {
                 }
             }
             Said::AsksIn { .. } | Said::Configured { .. } | Said::Started { .. } => {
-                unreachable!("the configuration service hears that")
+                unreachable!("these outputs are routed to the configuration service")
             }
         }
     }
@@ -286,7 +289,7 @@ impl Clients {
         cx.at(at, node as usize, Event::Answer { call: self.call_name(call), heard });
     }
 
-    /// A client hears of a call.
+    /// Handles the result of a call at its client.
     pub(crate) fn hear(&mut self, cx: &mut Context, hosts: &Hosts, call: u32, heard: Heard) {
         let op = self.calls[call as usize].op;
         let progress = &mut self.progress[op as usize];
@@ -327,7 +330,7 @@ impl Clients {
         self.consider(cx, hosts, op);
     }
 
-    /// No success yet: waits for other calls, tries again, or accepts how it stands.
+    /// Continues an operation that has not succeeded: waits for its other calls, retries it, or ends it.
     fn consider(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
         let (progress, asked) = (&mut self.progress[op as usize], &self.ops[op as usize]);
         if !progress.outstanding.is_empty() {
@@ -346,7 +349,7 @@ impl Clients {
         self.finish(cx, hosts, op, ending, named.map(|version| (version, CausalContext::EMPTY)));
     }
 
-    /// The client asks again.
+    /// Retries an operation.
     pub(crate) fn again(&mut self, cx: &mut Context, hosts: &Hosts, op: u32) {
         let progress = &self.progress[op as usize];
         if progress.ending.is_some() {
@@ -367,11 +370,11 @@ impl Clients {
                     self.call(cx, hosts, op, node);
                 }
             }
-            None => unreachable!("only who retries asks again"),
+            None => unreachable!("only operations with a retry policy are retried"),
         }
     }
 
-    /// A client stops waiting for a call.
+    /// Handles a client's timeout for a call.
     pub(crate) fn gave_up(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) {
         let CallRecord { op, node, .. } = self.calls[call as usize];
         let progress = &mut self.progress[op as usize];
@@ -386,7 +389,7 @@ impl Clients {
         self.consider(cx, hosts, op);
     }
 
-    /// A node learns that nobody waits for a call any more, if that process still runs.
+    /// Returns the input that tells a node that a call was abandoned, if the process is still running.
     pub(crate) fn gone(&mut self, cx: &mut Context, hosts: &Hosts, call: u32) -> Option<Input> {
         let CallRecord { node, generation, .. } = self.calls[call as usize];
         if !hosts.runs(node as usize, generation) {
@@ -397,7 +400,7 @@ impl Clients {
         Some(Input::ClientGone { call: self.id_of(call) })
     }
 
-    /// An operation ends; `seen` is the version that its answer named, and the token for what its client has seen now.
+    /// Ends an operation. `seen` is the version named in its response, with the context token that the client received.
     fn finish(
         &mut self,
         cx: &mut Context,
@@ -408,7 +411,7 @@ impl Clients {
     ) {
         let (key, client) = (self.op_keys[op as usize], self.ops[op as usize].client as usize);
         let progress = &mut self.progress[op as usize];
-        assert!(progress.ending.is_none(), "an operation ends once");
+        assert!(progress.ending.is_none(), "an operation must end only once");
         progress.ending = Some(ending);
         progress.version = seen.as_ref().map(|(version, _)| *version);
         let values = progress.values.clone();
@@ -418,7 +421,7 @@ impl Clients {
             self.last_planned_end = cx.now;
         }
         let (facts, is_read) = (&cx.keys[key as usize], self.ops[op as usize].what == Do::Get);
-        // A token says what it means itself only where no version can.
+        // Trust the token only where the version alone cannot express what the client has seen.
         let tells = |(version, context): &(Version, CausalContext)| match facts.versions {
             Versions::Home if is_read => context.summary().clone(),
             Versions::Clock if ending == Ending::Ok => context.summary().clone(),
@@ -432,7 +435,8 @@ impl Clients {
         if cx.keys[key as usize].is_chained() {
             self.remember(op, ending);
         }
-        // Nobody tells the judge that listens what the head of a chain does.
+        // The online checker is not told the order that a chain's head assigns, so chain keys always get the full
+        // check.
         let is_in_doubt = cx.keys[key as usize].is_chained() || cx.oracles.is_in_doubt(key);
         if is_in_doubt && !cx.is_broken() && cx.oracles.is_judged(&cx.keys, key) {
             let history = self.history(cx);
@@ -445,7 +449,7 @@ impl Clients {
         }
     }
 
-    /// A client knows what a key holds that a chain keeps, or did a moment ago.
+    /// Records the value that the client last saw for a chain key.
     fn remember(&mut self, op: u32, ending: Ending) {
         let (asked, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         let held = match (asked.what, ending, &progress.found) {
@@ -458,7 +462,8 @@ impl Clients {
         self.clients[asked.client as usize].held.insert(self.op_keys[op as usize], held);
     }
 
-    /// One more operation, beyond the plan's, by a client of its own, due now: a write of this value, or a read.
+    /// Adds an operation beyond the plan, due now and with its own client. It writes `value`, or reads if that is
+    /// `None`.
     pub(crate) fn add(
         &mut self,
         cx: &mut Context,
@@ -494,7 +499,7 @@ impl Clients {
         index
     }
 
-    /// What clients did and saw.
+    /// Returns the history of all operations that have started.
     pub(crate) fn history(&self, cx: &Context) -> Vec<OpRecord> {
         let begun = |(_, progress): &(usize, &Progress)| progress.invoke > 0 || progress.ending.is_some();
         let begun = self.progress.iter().enumerate().filter(begun);

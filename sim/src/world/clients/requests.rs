@@ -1,4 +1,4 @@
-//! What an operation of a plan is to the node that is asked: its request, what it presents, whose answers it needs.
+//! Converts a planned operation into a client request, with its causal context and required replicas.
 
 use super::Clients;
 use crate::world::context::Context;
@@ -12,10 +12,11 @@ use quorate_core::types::version::{CausalContext, Dot, Hlc, Summary, Version};
 use quorate_traces::{Do, Lasts, Level};
 
 impl Clients {
-    /// Whose answers an operation waits for. The core is not asked: one that took R for W would be judged by its own mistake.
+    /// Returns the replicas whose responses an operation requires. This is computed independently of the core: if the
+    /// core confused R and W, it would otherwise be checked against its own mistake.
     pub(super) fn need(&self, cx: &Context, op: u32) -> Need {
         let (asked, facts) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
-        // What is refused needs nobody; then this is not used.
+        // Clamp the count. A level that the node refuses requires no replicas, and the result is then unused.
         let homes = |homes: u8| Need::Homes(homes.clamp(1, facts.n()));
         let need = |is_read| match asked.level {
             _ if facts.register => homes(facts.majority()),
@@ -36,7 +37,8 @@ impl Clients {
         }
     }
 
-    /// What an operation that begins now says that its client has seen, if anything: what it read, and its token for that.
+    /// Returns the causal context that an operation starting at `now` sends, if any: the versions that its client read,
+    /// and the token for them.
     pub(super) fn context_of(&self, op: u32, now: u64) -> Option<(Summary, CausalContext)> {
         let asked = &self.ops[op as usize];
         if let Some(ahead) = asked.forged {
@@ -50,7 +52,8 @@ impl Clients {
     pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> ClientRequest {
         let (asked, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         let context = progress.context.as_ref().map(|(_, context)| context.clone());
-        // Only the retry presents what the first attempt chose, even if its client has given up in the meantime.
+        // Only a retry presents the version assigned to the first attempt, even if the client has timed out in the
+        // meantime.
         let presented = progress.named.filter(|_| self.calls[call as usize].attempt > 0);
         let command = match asked.what {
             Do::Get => Command::Get { context, newest_only: false },
@@ -67,7 +70,7 @@ impl Clients {
             Do::Swap => {
                 let when = progress.expected.clone().map_or(Condition::Absent, Condition::Value);
                 let value = asked.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
-                // What was there is told to who asks for the first time only.
+                // Request the previous value only without a request ID, because a retry could not return it.
                 Command::Attempt(Attempt { when, then: Edit::Put(value), tells: !asked.id })
             }
             Do::Expire => {
@@ -82,20 +85,20 @@ impl Clients {
         let facts = &cx.keys[self.op_keys[op as usize] as usize];
         let id = asked.id.then(|| {
             let client = match facts.is_chained() {
-                // As if one node had given them all.
+                // Build the client IDs as if one node had issued them all.
                 true => {
                     ClientId { incarnation: Incarnation(1), boot: Boot(1), number: asked.client.into() }.to_string()
                 }
                 false => format!("c{}", asked.client),
             };
-            OperationId::checked(client.into(), u64::from(op) + 1).expect("a short name")
+            OperationId::checked(client.into(), u64::from(op) + 1).expect("the client ID is short enough")
         });
         let key = facts.key.clone();
         ClientRequest { id, key, timeout: None, consistency, command }
     }
 }
 
-/// A version that nobody has chosen, so far ahead of true time.
+/// Returns a version that no node assigned, `ahead` microseconds ahead of real time.
 pub(super) fn forged(now: u64, ahead: i64) -> Version {
     let wall = WallTime::from_micros((WALL_START + now).saturating_add_signed(ahead));
     Version { hlc: Hlc::of_wall(wall), dot: Dot::default() }

@@ -1,20 +1,20 @@
-//! A node's two clocks, and how they go wrong.
+//! A simulated machine's monotonic and wall clocks, and their faults.
 //!
-//! True time is the simulator's. The *monotonic* clock runs with a drift and never back; it goes on while its node is
-//! down, as a machine's does. The *wall* shows the calendar: drift, skew, steps either way, coarse ticks, and a freeze
-//! during which it stands still while the monotonic clock runs on.
+//! Real time is the simulator's own time. The *monotonic* clock may drift but never goes back, and keeps running while
+//! the node is down, as on a real machine. The *wall clock* shows calendar time. It is subject to drift, skew, steps in
+//! either direction, coarse ticks, and freezes during which the monotonic clock keeps running.
 
 use quorate_core::types::time::{Instant, Now, WallTime};
 use quorate_traces::ClockPlan;
 use serde::{Deserialize, Serialize};
 
-/// What an honest calendar shows when a run begins, in microseconds since 1970.
+/// The correct wall-clock time at the start of a run, in microseconds since 1970.
 pub(crate) const WALL_START: u64 = 1_700_000_000_000_000;
 
-/// Both clocks of one machine.
+/// The two clocks of one machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HostClock {
-    /// When drift or wall changed last, and what the clocks showed then.
+    /// The real time of the last change to the clocks. The next two fields are their readings at that time.
     since: u64,
     monotonic: u64,
     wall: u64,
@@ -24,13 +24,13 @@ pub(crate) struct HostClock {
 }
 
 impl HostClock {
-    /// The clocks when the run begins.
+    /// Creates the clocks as they are at the start of the run.
     pub(crate) fn new(plan: &ClockPlan) -> Self {
         let wall = WALL_START.saturating_add_signed(plan.skew);
         Self { since: 0, monotonic: 0, wall, drift_ppm: plan.drift_ppm, tick: plan.tick.max(1), frozen: false }
     }
 
-    /// What both show at a true time.
+    /// Returns both readings at real time `at`.
     pub(crate) fn read(&self, at: u64) -> Now {
         let passed = self.passed(at);
         let wall = if self.frozen { self.wall } else { self.wall.saturating_add(passed) };
@@ -48,7 +48,7 @@ impl HostClock {
         (i128::from(elapsed) * i128::from(1_000_000 + self.drift_ppm) / 1_000_000) as u64
     }
 
-    /// The first true time at which the monotonic clock shows `deadline`, not before `at`.
+    /// Returns the first real time, not before `at`, at which the monotonic clock reaches `deadline`.
     pub(crate) fn when(&self, deadline: Instant, at: u64) -> u64 {
         let ahead = deadline.as_micros().saturating_sub(self.monotonic);
         let elapsed = match self.drift_ppm {
@@ -61,25 +61,25 @@ impl HostClock {
         self.since.saturating_add(elapsed).max(at)
     }
 
-    /// Both clocks change their speed.
+    /// Changes the rate of both clocks.
     pub(crate) fn set_drift(&mut self, at: u64, ppm: i64) {
         self.rebase(at);
         self.drift_ppm = ppm.max(-999_999);
     }
 
-    /// The wall jumps.
+    /// Steps the wall clock by `by` microseconds.
     pub(crate) fn step(&mut self, at: u64, by: i64) {
         self.rebase(at);
         self.wall = self.wall.saturating_add_signed(by);
     }
 
-    /// The wall stops, or goes on from where it stands.
+    /// Freezes the wall clock, or lets it continue from its frozen value.
     pub(crate) fn set_frozen(&mut self, at: u64, frozen: bool) {
         self.rebase(at);
         self.frozen = frozen;
     }
 
-    /// Somebody sets the wall right and sees to it that both clocks keep time.
+    /// Sets the wall clock to the correct time, and removes any drift, freeze and coarse ticks.
     pub(crate) fn mend(&mut self, at: u64) {
         self.rebase(at);
         (self.wall, self.drift_ppm, self.tick, self.frozen) = (WALL_START.saturating_add(at), 0, 1, false);

@@ -1,8 +1,8 @@
-//! One simulated machine: a node, its store, its disk and its clocks; and what a crash leaves of them.
+//! One simulated machine: a node, its store, its disk and its clocks, and what survives a crash.
 //!
-//! The disk, the tree's durable part and the clocks belong to the machine and outlive the process. The node and the
-//! store are the process: a crash takes them away, and [`Host::start`] makes new ones from what the disk holds, through
-//! the same doors as a real process: found, recover, or blank.
+//! The disk, the durable part of the tree and the clocks belong to the machine and outlive the process. The node and
+//! the store belong to the process and are lost in a crash. [`Host::start`] recreates them from the disk through the
+//! same constructors as a real process: bootstrap, recovery, or a start without an identity.
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
@@ -21,7 +21,7 @@ use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// A machine.
+/// A simulated machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Host {
     pub(crate) id: NodeId,
@@ -29,54 +29,54 @@ pub(crate) struct Host {
     pub(crate) disk: SimDisk,
     pub(crate) stream: Stream,
     pub(crate) process: Process,
-    /// Counts processes: what was meant for an earlier one is dropped.
+    /// The number of processes that have ended on this machine. Events for an earlier generation are dropped.
     pub(crate) generation: u32,
-    /// The configuration of its last process, and when that process ended.
+    /// The configuration of the last process, and (`stopped_at`) the time at which that process ended.
     pub(crate) config: Option<Config>,
     pub(crate) stopped_at: u64,
-    /// Until when it stands still, and what has come in meanwhile; or what waits in line while it is slow.
+    /// The end of the current pause, and (`backlog`) the events queued during a pause or while the machine is slow.
     pub(crate) paused_until: Option<u64>,
     pub(crate) backlog: VecDeque<Event>,
-    /// Added to every disk operation.
+    /// The extra latency added to every disk operation.
     pub(crate) slow_by: u64,
-    /// How long it takes for each input, and until when it is at the last one.
+    /// The processing time per input, and the time until which the machine is busy with the last one.
     pub(crate) slow_inputs: (u64, u64),
-    /// How many inputs were put off since it took that one.
+    /// The number of inputs deferred since the last one was accepted.
     pub(crate) put_off: u32,
-    /// How long it stays down when its disk has failed it.
+    /// The downtime after a disk error stops the process.
     pub(crate) down_after_stop: u64,
-    /// A crash that waits for its moment.
+    /// A crash that is waiting for its crash point.
     pub(crate) pending_crash: Option<PendingCrash>,
-    /// Its disk was harmed on purpose: it may recover less than it had, and stay out.
+    /// Whether damage was injected into the disk. If so, the node may recover less than it had, and may be fenced.
     pub(crate) harmed: bool,
-    /// Rot may pass for a torn end of its log: it has taken a mark, or there was none.
+    /// Whether bit rot may look like a torn WAL tail, because it hit a commit marker or there was none.
     pub(crate) may_hide_rot: bool,
-    /// How far that log was durable when its last process died; zero once its files were cut or replaced.
+    /// The durable WAL position when the last process died. Zero once the files were truncated or replaced.
     pub(crate) synced: LogPosition,
-    /// The life that its peers know it by.
+    /// The incarnation that the node's peers know.
     pub(crate) incarnation: Incarnation,
-    /// How often in a row its store could not be opened.
+    /// The number of consecutive failures to open the store.
     pub(crate) open_failures: u32,
-    /// It has been a member at least once.
+    /// Whether the node has ever been a full member.
     pub(crate) was_member: bool,
-    /// The founding names it: on an empty disk it founds.
+    /// Whether the node is in the bootstrap configuration, and so bootstraps when its disk is empty.
     pub(crate) is_founder: bool,
-    /// Its first process has been started; before that there is no such machine.
+    /// Whether the first process has started. Before that, the machine does not exist.
     pub(crate) is_created: bool,
-    /// The disk and tree of an earlier time, by the number of the fault that will put them back.
+    /// Backups of the disk and tree, by the number of the fault that will restore them.
     pub(crate) backups: Vec<(u32, SimDisk, SimTree)>,
 }
 
-/// Whether a process runs.
+/// The state of a machine's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Process {
-    /// No: this is what its tree had on disk.
+    /// No process is running. Holds the durable part of the tree.
     Down { tree: SimTree },
-    /// Yes.
+    /// A process is running.
     Up(Box<Running>),
 }
 
-/// What a node has told another that it holds, and up to where its tree had come.
+/// The Merkle hashes that a node sent to a peer, and the log position of its tree at that time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Compared {
     pub(crate) with: NodeId,
@@ -84,41 +84,41 @@ pub(crate) struct Compared {
     pub(crate) at: LogPosition,
 }
 
-/// A process.
+/// A running process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Running {
     pub(crate) node: Node,
     pub(crate) store: Store<SimTree>,
-    /// The batch in flight, and how its write ended.
+    /// The batch in flight, and the result of writing it.
     pub(crate) batch: Option<(Batch, Result<(), DiskError>)>,
     pub(crate) preparing: Option<Prepare>,
-    /// For each operation in the log's memory, in order, and each of its steps the key that it merges, if any.
+    /// For each operation buffered in the WAL, in order, the key that each of its steps merges, if any.
     pub(crate) keys_waiting: VecDeque<Vec<Option<u32>>>,
-    /// When it is to be woken.
+    /// The time of the next scheduled wake-up.
     pub(crate) wake: Option<u64>,
     pub(crate) mark_asked: bool,
-    /// The newest batch that it has synced is a mark.
+    /// Whether the newest synced batch is a commit marker.
     pub(crate) is_marked: bool,
     pub(crate) flushing: bool,
     pub(crate) batches_unflushed: u32,
-    /// What its transport knows of each machine.
+    /// The transport's state for each other machine.
     pub(crate) acquaintances: Vec<Acquaintance>,
-    /// What it has last told a node that it holds, if nothing was on its way to its disk then.
+    /// The Merkle hashes that the node last sent, if it had no pending disk writes at the time.
     pub(crate) compared: Option<Compared>,
 }
 
-/// What a process knows of another machine.
+/// A process's transport-level view of another machine.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Acquaintance {
-    /// The process there that was heard: how many that machine had before it.
+    /// The generation of the last process heard from on that machine.
     pub(in crate::world) process: Option<u32>,
-    /// Looks in a row that found no way to it.
+    /// The number of consecutive checks that found the machine unreachable.
     pub(in crate::world) quiet: u8,
-    /// When the process was told last what the wall there shows, and how far that was ahead then.
+    /// When the node last received that machine's wall-clock reading, and how far ahead it was.
     pub(in crate::world) told: Option<(u64, i64)>,
 }
 
-/// A crash that waits for its moment.
+/// A crash that is waiting for its crash point.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct PendingCrash {
     pub(crate) point: CrashPoint,
@@ -126,18 +126,18 @@ pub(crate) struct PendingCrash {
     pub(crate) down: u64,
 }
 
-/// How a process began.
+/// The way in which a process started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// A member of a new cluster, on an empty disk.
+    /// It bootstrapped as a member of a new cluster, on an empty disk.
     Founded,
-    /// From what its disk held.
+    /// It recovered its state from disk.
     Recovered,
-    /// Without an identity.
+    /// It started without an identity.
     Blank,
 }
 
-/// What to do with a disk that holds no identity.
+/// The action to take when a disk holds no identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EmptyDisk {
     Found,
@@ -189,12 +189,12 @@ impl Host {
         }
     }
 
-    /// What its node acts under, if one runs and has a life.
+    /// Returns the node's cluster state, if it is running and has an identity.
     pub(crate) fn cluster(&self) -> Option<&ClusterState> {
         self.running()?.node.cluster()
     }
 
-    /// What its node is to the others just now.
+    /// Returns the node's current role.
     pub(crate) fn role(&self) -> Role {
         match self.running().map(|running| &running.node) {
             Some(node) if node.leader().1 == Some(self.id) => Role::Leader,
@@ -203,7 +203,7 @@ impl Host {
         }
     }
 
-    /// The table below the log, whether a process runs or not.
+    /// Returns the tree below the WAL, whether or not a process is running.
     pub(crate) fn tree(&self) -> &SimTree {
         match &self.process {
             Process::Up(running) => running.store.tree(),
@@ -218,10 +218,10 @@ impl Host {
         }
     }
 
-    /// Starts a process on what the disk holds.
+    /// Starts a process from the contents of the disk.
     ///
     /// # Errors
-    /// The store cannot be opened; the machine stays down.
+    /// Fails if the store cannot be opened. The machine then stays down.
     pub(crate) fn start(
         &mut self,
         founding: &Founding,
@@ -230,12 +230,15 @@ impl Host {
         seed: u64,
         empty: EmptyDisk,
     ) -> Result<(Start, Vec<wal::Lost>), OpenError> {
-        let Process::Down { tree } = &mut self.process else { panic!("only a machine that is down is started") };
+        let Process::Down { tree } = &mut self.process else {
+            panic!("a machine can be started only while it is down")
+        };
         let options = log_options(plan, self.stream.word(), config.counters_from);
         let (store, opened) = Store::open(&mut self.disk, tree.clone(), options)?;
         self.open_failures = 0;
         self.is_created = true;
-        // Each process draws its own numbers, as real ones do: two that claim one boot are told apart by that.
+        // Each process gets its own random numbers, as a real one does. They distinguish two processes that claim the
+        // same boot number.
         let node_seed = Stream::new(seed, Purpose::Node, u64::from(self.id.0)).word();
         let node_seed = node_seed.wrapping_add(u64::from(self.generation));
         let (node, start) = if !opened.lost.is_empty() {
@@ -251,7 +254,7 @@ impl Host {
                 }
             }
         };
-        // A life that begins after the disk was lost is not the one whose answers count.
+        // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
         }
@@ -272,18 +275,20 @@ impl Host {
         Ok((start, opened.lost))
     }
 
-    /// Up to where its log was durable and up to where it reaches now, if this process began on less than the last one left.
+    /// Returns the previous durable WAL position and the recovered one, if this process recovered less than the last
+    /// one had synced.
     pub(crate) fn fallen_back(&self) -> Option<(LogPosition, LogPosition)> {
         let recovered = self.running()?.store.synced();
         (recovered < self.synced).then_some((self.synced, recovered))
     }
 
-    /// Whether each input takes it time.
+    /// Returns whether each input takes time to process.
     pub(crate) fn is_slow(&self) -> bool {
         self.slow_inputs.0 > 0
     }
 
-    /// When a slow machine can take its next input, if that is later than now. Otherwise it takes this one.
+    /// Returns the time at which a slow machine can accept its next input, if it is busy at `now`. Otherwise accepts
+    /// the input.
     pub(crate) fn busy(&mut self, now: u64) -> Option<u64> {
         let (each, until) = &mut self.slow_inputs;
         if now < *until {
@@ -294,14 +299,14 @@ impl Host {
         None
     }
 
-    /// The process dies. What was not synced survives as `fate` says, the tree as its stream says.
+    /// Kills the process. `fate` determines which unsynced WAL data and unflushed tree changes survive.
     pub(crate) fn die(&mut self, fate: DiskFate) {
         let Process::Up(running) = &mut self.process else { return };
         self.synced = running.store.synced();
         let mut tree = std::mem::take(running.store.tree_mut());
         let stream = &mut self.stream;
         let kept = match fate {
-            // The process died and the machine did not: what the tree had written is in the page cache.
+            // The process died but the machine did not, so the tree's writes survive in the page cache.
             DiskFate::KeepUnsynced => tree.unflushed(),
             DiskFate::LoseUnsynced => 0,
             DiskFate::AnySubset => stream.below(tree.unflushed() as u64 + 1) as usize,
@@ -319,19 +324,20 @@ impl Host {
         self.pending_crash = None;
     }
 
-    /// The disk is replaced by an empty one. Only while down.
+    /// Replaces the disk with an empty one. The machine must be down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
         (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }
 
-    /// Disk and tree are put back to an earlier time. Only while down. False if there is no such copy.
+    /// Restores the disk and tree from the backup taken for `fault`. The machine must be down. Returns `false` if there
+    /// is no such backup.
     pub(crate) fn restore(&mut self, fault: u32, marked: bool) -> bool {
         let Some(at) = self.backups.iter().position(|(number, ..)| *number == fault) else { return false };
         let (_, disk, tree) = self.backups.swap_remove(at);
         if marked {
-            // The restore command removes the identity; what is left is data without an owner.
+            // The restore command removes the node's identity, which leaves data that belongs to no node.
             self.wipe();
         } else {
             self.disk.restore(&disk);
@@ -341,13 +347,13 @@ impl Host {
         true
     }
 
-    /// A disk that was harmed so that its store cannot be opened: its operator gives it up.
+    /// Returns whether the disk is so damaged that the store cannot be opened, and the operator has stopped trying.
     pub(crate) fn is_given_up(&self) -> bool {
         const TRIES: u32 = 8;
         self.harmed && self.open_failures >= TRIES
     }
 
-    /// Takes a copy, as a backup of a crashed disk would be: what is durable now.
+    /// Backs up the data that is durable now, like a copy of the disk after a crash.
     pub(crate) fn back_up(&mut self, fault: u32) {
         let mut disk = self.disk.clone();
         disk.crash_keeping(|_, _| false);
@@ -362,12 +368,13 @@ impl Host {
         self.backups.push((fault, disk, tree));
     }
 
-    /// Whether the current moment is a crash's moment: for points of the disk's work.
+    /// Returns the pending crash if it is set for `point` in the disk's work.
     pub(crate) fn crashes_at(&self, point: CrashPoint) -> Option<PendingCrash> {
         self.pending_crash.filter(|crash| crash.point == point)
     }
 
-    /// One input passes: how many of its effects are still carried out, if it is the fatal one.
+    /// Counts one input toward a pending crash. If the crash happens during this input, returns how many of its effects
+    /// are still carried out.
     pub(crate) fn fatal_effects(&mut self, effects: &[Effect]) -> Option<usize> {
         let crash = self.pending_crash.as_mut()?;
         match &mut crash.point {
@@ -385,29 +392,30 @@ impl Host {
 }
 
 impl Running {
-    /// Whether nothing is on its way to the disk and no request is worked on.
+    /// Returns whether there are no pending disk writes and no requests in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.batch.is_none() && self.keys_waiting.is_empty() && self.node.in_flight() == 0
     }
 
-    /// Whether every record of the log is proven by a later batch, so that damage to one is seen as such.
+    /// Returns whether every WAL record is followed by a later batch, so that damage to it cannot be mistaken for a
+    /// torn tail.
     pub(crate) fn is_proven(&self) -> bool {
         self.is_idle() && !self.store.mark_due()
     }
 
-    /// The tree's flush has ended.
+    /// Completes a flush of the tree, and deletes the WAL segments that it made obsolete.
     pub(crate) fn flushed(&mut self, position: LogPosition, disk: &mut SimDisk) {
         use quorate_core::storage::wal::Disk;
         self.flushing = false;
         self.store.tree_mut().flushed(position);
         for segment in self.store.flushed(position) {
-            // A segment that is gone already is as good as deleted.
+            // An error can be ignored: a segment that is already gone needs no deletion.
             let _ = disk.delete(segment);
         }
     }
 }
 
-/// The log's sizes.
+/// Returns the WAL's size settings.
 fn log_options(plan: &DiskPlan, salt: u64, counts_from: u64) -> wal::Options {
     wal::Options {
         segment_bytes: plan.segment_bytes,

@@ -1,8 +1,7 @@
-//! All machines and the network between them.
+//! All simulated machines and the network between them.
 //!
-//! One input of one node, with what follows from it, is turn.rs; the way to its disk, and how processes end and begin, is
-//! storage.rs; what leaves it and arrives elsewhere is post.rs. They are told apart by what they do, and are one part,
-//! since a crash takes something of each.
+//! Other modules add methods to `Hosts` for handling one input on one node, for disk I/O and process restarts, and for
+//! message delivery. They share one type because a crash affects all three.
 
 use super::host::{Host, Process};
 use crate::oracle::Sent;
@@ -19,10 +18,10 @@ use quorate_traces::{Fault, FaultKind, FaultRecord, NodeTrace};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A flush that found no room is tried again after so long.
+/// The retry delay for a flush that found the disk full.
 const FLUSH_AGAIN: u64 = 20_000;
-/// So many inputs vie for each turn of a slow machine, and all but one are put off again. More wait in line, or a flood of n
-/// messages would take n² events.
+/// The maximum number of inputs that compete for a slow machine's next turn; all but one are deferred again. Further
+/// inputs wait in a queue, or a flood of n messages would take n² events.
 const PUT_OFF_MAX: u32 = 256;
 
 /// The machines of a run.
@@ -33,36 +32,37 @@ pub(crate) struct Hosts {
     pub(crate) founding: Founding,
     pub(crate) config: Config,
     pub(crate) flying: Flying,
-    /// Questions of last reads that were lost once: link, boot and request. Absent while none has to be.
+    /// The queries of the final reads that have already been dropped once, by link, boot and request. `None` while no
+    /// queries are to be dropped.
     pub(crate) asked: Option<BTreeSet<(u32, u32, u64, u64)>>,
-    /// Members that have found each other the same since all came to rest; absent before that.
+    /// The pairs of members that have found their replicas equal since the cluster became idle. `None` before then.
     pub(in crate::world) same_at_rest: Option<BTreeSet<(u32, NodeId)>>,
-    /// Who would notice that a disk was put back, where that may happen.
+    /// Tracks which peers would detect a disk rollback, in runs where one can happen.
     pub(in crate::world) witnesses: Option<Witnesses>,
-    /// How many messages have arrived.
+    /// The number of messages delivered.
     pub(crate) deliveries: u64,
-    /// What was sent, arrived or not.
+    /// The counts of messages sent, whether or not they arrived.
     pub(crate) sent: Sent,
-    /// When everything was healed, and what had been sent by then.
+    /// The time of healing, and the message counts at that time.
     pub(crate) healed: (u64, Sent),
-    /// When the last message arrives that was sent before then: so long a fault may outlast its end.
+    /// The arrival time of the last message sent before healing. A fault's effects can last until then.
     pub(crate) held_until: u64,
-    /// Empty between two inputs.
+    /// A reusable buffer for a node's effects. Empty between inputs.
     #[serde(skip)]
     pub(crate) effects: Effects,
-    /// Somebody lets in who asks for it: otherwise such a node stays out for good.
+    /// Whether a configuration service admits joining nodes. Without one, such a node never becomes a member.
     lets_in: bool,
-    /// The node that is recorded, and its life so far.
+    /// The node being recorded, and its trace so far.
     #[serde(skip)]
     pub(crate) recording: Option<(usize, Option<NodeTrace>)>,
 }
 
-/// Messages on their way.
+/// Counts of the messages in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Flying {
-    /// Those that somebody waits for, or that change what a node holds.
+    /// Messages that a request waits for, or that change a node's data.
     pub(crate) foreground: u64,
-    /// Those that periodic protocols send whether or not there is anything to do.
+    /// Messages that periodic protocols send even when the cluster is idle.
     pub(crate) background: u64,
 }
 
@@ -72,13 +72,13 @@ impl Flying {
     }
 }
 
-/// Whether a node may start on an earlier state of its disk and see nothing wrong with it.
+/// Returns whether a node may start on an earlier state of its disk without noticing.
 fn may_fall_back(faults: &[FaultRecord]) -> bool {
     faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
 impl Hosts {
-    /// Machines that are down, and whole links between them.
+    /// Creates the machines, all of them down, and a fault-free network.
     pub(crate) fn new(cx: &Context, founding: Founding, config: Config) -> Self {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
@@ -106,31 +106,32 @@ impl Hosts {
         self.all.len()
     }
 
-    /// Counts processes of a machine.
+    /// Returns the generation of a machine's current or next process.
     pub(crate) fn generation(&self, node: usize) -> u32 {
         self.all[node].generation
     }
 
-    /// Whether this process of a machine runs.
+    /// Returns whether the process with this generation is running.
     pub(crate) fn runs(&self, node: usize, generation: u32) -> bool {
         self.all[node].running().is_some() && self.all[node].generation == generation
     }
 
-    /// Whether every machine still runs its first process.
+    /// Returns whether every machine is still on its first process.
     pub(crate) fn nobody_died(&self) -> bool {
         self.all.iter().all(|host| host.generation == 0)
     }
 
-    /// Whether a node counts at the moment.
+    /// Returns whether a node is currently a full member.
     pub(crate) fn is_member(&self, node: usize) -> bool {
         let running = self.all[node].running();
         running.is_some_and(|running| running.node.standing() == Standing::Member)
     }
 
-    /// Whether a node may be missing for good.
+    /// Returns whether a node may be permanently unavailable.
     pub(crate) fn is_out(&self, node: usize) -> bool {
         let standing = self.all[node].running().map(|running| running.node.standing());
-        // On a copy from before the founding it waits for all founders once more, of whom another may be gone.
+        // A node restored from a backup taken before bootstrap waits for all bootstrap nodes again, one of which may be
+        // gone.
         let waits_again = standing == Some(Standing::Founding) && self.all[node].harmed;
         self.is_gone(node) || waits_again && (0..self.len()).any(|other| self.is_gone(other))
     }
@@ -145,16 +146,17 @@ impl Hosts {
         }
     }
 
-    /// Whether a home may be asked for a row: it will not be missing for good, and neither will the row.
+    /// Returns whether a replica can serve `row`: neither the node nor the row is permanently lost.
     pub(crate) fn has(&self, home: usize, row: &Row) -> bool {
         let is_chained = self.is_chain(home, row.range);
-        // Without its updates the data of a chain are worth nothing.
+        // A chain's data is unusable without its update log.
         let updates = RowRange { kind: RowKind::Chain, ..row.range };
         let tree = self.all[home].tree();
         !(self.is_out(home) || tree.is_damaged(row) || is_chained && tree.is_damaged_in(updates))
     }
 
-    /// Whether a home will never have all of a partition: it is missing for good, or some rows are of whatever kind.
+    /// Returns whether a replica will never hold a complete partition, because the node is permanently unavailable or
+    /// rows of any kind are damaged.
     pub(crate) fn lacks(&self, home: usize, range: RowRange) -> bool {
         let is_chained = self.is_chain(home, range);
         let kinds = RowKind::ALL.into_iter().filter(|kind| *kind != RowKind::Chain || is_chained);
@@ -167,12 +169,12 @@ impl Hosts {
         cluster.is_some_and(|cluster| cluster.is_chain(range.group))
     }
 
-    /// Up to which change a node that runs has come; absent too for one that is told nothing.
+    /// Returns the epoch of a running node, or `None` if it is down or has no cluster state.
     pub(crate) fn epoch(&self, node: usize) -> Option<Epoch> {
         self.all[node].cluster().map(|cluster| cluster.epoch())
     }
 
-    /// Who leads the configuration log, by its own word and in the latest election.
+    /// Returns the node that considers itself Raft leader in the highest term.
     pub(crate) fn leader(&self) -> Option<u32> {
         let led = self.all.iter().filter_map(|host| {
             let (term, leader) = host.running()?.node.leader();
@@ -181,32 +183,33 @@ impl Hosts {
         led.max().map(|(_, leader)| leader)
     }
 
-    /// Whether nodes decide on changes themselves, though nobody may lead them just now.
+    /// Returns whether the nodes run Raft elections, even if there is no leader at the moment.
     pub(crate) fn elect(&self) -> bool {
         self.all.iter().filter_map(Host::running).any(|running| running.node.leader().0 > Term(self.config.epochs_from))
     }
 
-    /// Whether all founders have counted at least once: before that, harm to a disk would stop the founding for good.
+    /// Returns whether every bootstrap node has been a full member. Before that, disk damage would block bootstrap
+    /// forever.
     pub(crate) fn is_founded(&self) -> bool {
         self.all.iter().all(|host| host.was_member || !host.is_founder)
     }
 
-    /// The first node from this one on that is a member now: not every coordinator can serve.
+    /// Returns the first full member at or after index `from`, wrapping around. Other nodes cannot coordinate requests.
     pub(crate) fn coordinator(&self, from: usize) -> Option<NodeId> {
         let nodes = self.len();
         let around = (0..nodes).map(|step| (from + step) % nodes);
         around.into_iter().find(|&node| self.is_member(node)).map(|node| NodeId(node as u32 + 1))
     }
 
-    /// An event comes to a machine. It may be for a process that is gone, or have to wait: then the machine keeps it, or
-    /// it comes later, and nothing is given back.
+    /// Returns `event` if its machine can handle it now. Otherwise drops it if its process is gone, or queues or
+    /// reschedules it.
     pub(crate) fn admit(&mut self, cx: &mut Context, event: Event) -> Option<Event> {
         let Some((node, generation)) = event.taker() else { return Some(event) };
         let host = &self.all[node];
         if generation.is_some_and(|generation| host.generation != generation) {
             return None;
         }
-        // A node that stands still learns of everything when it goes on.
+        // A paused node handles all its events when it resumes.
         if host.paused_until.is_some() {
             cx.mattered(FaultKind::Pause);
             self.all[node].backlog.push_back(event);
@@ -224,7 +227,7 @@ impl Hosts {
             return None;
         }
         if !self.all[node].backlog.is_empty() {
-            // One moves up for the one that is taken; all, once the machine is slow no more.
+            // Release one queued event for each one accepted, or all of them once the machine is no longer slow.
             let host = &mut self.all[node];
             let count = if host.is_slow() { 1 } else { host.backlog.len() };
             host.backlog.drain(..count).for_each(|event| cx.at(cx.now, node, event));
@@ -244,13 +247,13 @@ impl Hosts {
             return;
         }
         host.paused_until = None;
-        // What had come in meanwhile is there at once, in an order that nobody chose.
+        // The queued events all become due at once, in arbitrary order.
         for event in std::mem::take(&mut host.backlog) {
             cx.at(cx.now, node, event);
         }
     }
 
-    /// Founders start; machines that are to join later are created when their time comes.
+    /// Starts the bootstrap nodes, and schedules the first start of the machines that join later.
     pub(crate) fn begin(&mut self, cx: &mut Context) {
         let founders = cx.plan.shape.cluster.nodes as usize;
         for node in founders..self.len() {
@@ -260,7 +263,7 @@ impl Hosts {
         (0..founders).for_each(|node| self.start(cx, node));
     }
 
-    /// A machine whose process is not running starts one, unless another has begun since.
+    /// Starts a process on a machine that is down, unless its generation has changed since the restart was scheduled.
     pub(crate) fn restart(&mut self, cx: &mut Context, node: usize, generation: u32) {
         let host = &self.all[node];
         if host.generation == generation && host.running().is_none() {
@@ -268,13 +271,13 @@ impl Hosts {
         }
     }
 
-    /// The tree's flush has ended.
+    /// Completes a flush of a node's tree.
     pub(crate) fn flushed(&mut self, cx: &mut Context, node: usize, position: quorate_core::types::id::LogPosition) {
         let Host { process, disk, generation, .. } = &mut self.all[node];
         if let Process::Up(running) = process {
             if disk.is_full() {
-                // Tables take room as well: what they would hold stays in memory and in the log, and is tried again.
-                cx.mark("host: a full disk takes no flush");
+                // Tables need disk space too. Their data stays in memory and in the WAL, and the flush is retried.
+                cx.mark("host: flush postponed because the disk is full");
                 running.store.set_full(true);
                 let again = Event::Flushed { node: node as u32, generation: *generation, position };
                 return cx.at(cx.now + FLUSH_AGAIN, node, again);
@@ -284,7 +287,7 @@ impl Hosts {
         self.note_reached(cx, node);
     }
 
-    /// Everything that faults have done to machines and links ends, and machines that are down start soon.
+    /// Ends all faults on machines and links, and schedules a restart of the machines that are down.
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
         for node in 0..self.len() {
@@ -308,20 +311,20 @@ impl Hosts {
         }
     }
 
-    /// Whether a member runs and has nothing left that others have missed.
+    /// Returns whether `node` is a running member with no hints left to replay.
     pub(crate) fn keeps_nothing_for_others(&self, node: NodeId) -> bool {
         let node = node.0 as usize - 1;
         self.is_member(node) && self.all[node].running().is_some_and(|running| running.node.hints().is_empty())
     }
 
-    /// Nothing that anybody waits for is on its way, and nobody is at work. What periodic protocols send and will send
-    /// again for ever is no work.
+    /// Returns whether the cluster is quiescent: no foreground messages are in flight, and no node has work pending.
+    /// Periodic traffic does not count.
     pub(crate) fn are_at_rest(&self) -> bool {
         let idle = |host: &Host| host.running().is_none_or(|running| running.is_idle());
         self.flying.foreground == 0 && self.all.iter().all(idle) && !self.hints_wait()
     }
 
-    /// Whether a node still keeps something for a home that could take it, or may yet have to.
+    /// Returns whether any node holds hints for a replica that could accept them, or may still have to store some.
     fn hints_wait(&self) -> bool {
         if self.all.iter().filter_map(Host::running).any(|running| running.node.is_trailing()) {
             return true;
@@ -331,12 +334,12 @@ impl Hosts {
         homes.into_iter().any(|(home, _)| self.is_whole(home.0 as usize - 1))
     }
 
-    /// Whether a node is a member whose disk has lost nothing.
+    /// Returns whether a node is a full member with no damaged rows.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         self.is_member(node) && !self.all[node].tree().is_damaged_anywhere()
     }
 
-    /// From here on chance is drawn from another seed.
+    /// Draws random choices from another seed from now on.
     pub(crate) fn reseed(&mut self, seed: u64) {
         use crate::rng::{Purpose, Stream};
         self.network.reseed(seed);

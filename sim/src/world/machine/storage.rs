@@ -1,6 +1,7 @@
-//! The way to the disk: group commit, marks, segments, flushes; and how processes end and begin.
+//! The simulated host's disk path: group commit, commit markers, segment allocation and flushes. Also process crashes
+//! and restarts.
 //!
-//! A batch is written when it is sealed and synced a while later: what lies between is what a crash may lose or tear.
+//! A batch is written when it is sealed, and synced some time later. A crash in between may lose or tear it.
 
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
@@ -18,13 +19,13 @@ use quorate_core::types::non_empty::Several;
 use quorate_core::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
 
-/// How long the log is idle before a mark proves its newest batch.
+/// The time that the WAL must be idle before a commit marker is written after its newest batch.
 const MARK_AFTER: u64 = 10_000;
-/// How long a machine whose store cannot be opened waits before it tries again.
+/// The delay before a machine retries opening its store.
 const REOPEN_AFTER: u64 = 20_000;
 
 impl Hosts {
-    /// Sends what waits on its way to the disk, if nothing is on its way.
+    /// Seals the pending operations into a batch and writes it, unless a batch is already in flight.
     pub(crate) fn seal(&mut self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running_mut() else { return };
         if running.batch.is_some() {
@@ -50,11 +51,11 @@ impl Hosts {
         cx.see(Seen::Sealed { node, records: batch.records() });
         let generation = host.generation;
         if host.crashes_at(CrashPoint::BeforeSync).is_some() {
-            // Somewhere between the two.
-            let crash = host.pending_crash.take().expect("seen above");
+            // Crash between the write and the sync.
+            let crash = host.pending_crash.take().expect("a crash is pending, as checked above");
             host.pending_crash = Some(PendingCrash { point: CrashPoint::Now, ..crash });
         }
-        let Process::Up(running) = &mut host.process else { unreachable!("it was running above") };
+        let Process::Up(running) = &mut host.process else { unreachable!("the process is running, as checked above") };
         running.batch = Some((batch, written));
         cx.at(cx.now + wait, node, Event::Sync { node: node as u32, generation });
     }
@@ -64,14 +65,14 @@ impl Hosts {
         let Process::Up(running) = &mut host.process else { return };
         if let Some(prepare) = running.store.prepare() {
             running.preparing = Some(prepare);
-            // A new file is filled with zeros first: that takes far longer than a sync.
+            // A new file is first filled with zeros, which takes much longer than a sync.
             let wait = 3 * host.stream.latency(&cx.plan.shape.disk.sync) + host.slow_by;
             let generation = host.generation;
             cx.at(cx.now + wait, node, Event::Prepared { node: node as u32, generation });
         }
     }
 
-    /// What the store and the disk of a node have to tell the audit.
+    /// Passes the coverage points reached by a node's store, and the disk faults that have struck, to the audit.
     pub(crate) fn note_reached(&mut self, cx: &mut Context, node: usize) {
         let host = &mut self.all[node];
         if let Process::Up(running) = &mut host.process {
@@ -101,7 +102,7 @@ impl Hosts {
         self.note_reached(cx, node);
     }
 
-    /// The batch in flight is synced, and the node learns of it.
+    /// Syncs the batch in flight and reports the results to the node.
     pub(crate) fn sync(&mut self, cx: &mut Context, node: usize) {
         let host = &mut self.all[node];
         if host.crashes_at(CrashPoint::Now).is_some() {
@@ -109,7 +110,7 @@ impl Hosts {
         }
         let dies_unreported = host.crashes_at(CrashPoint::BeforeReport).is_some();
         let Process::Up(running) = &mut host.process else { return };
-        let (batch, written) = running.batch.take().expect("a sync follows a write");
+        let (batch, written) = running.batch.take().expect("a batch is written before it is synced");
         let result = written.and_then(|()| batch.sync(&mut host.disk));
         if result == Ok(()) {
             running.is_marked = batch.records() == 0;
@@ -123,7 +124,7 @@ impl Hosts {
             return self.fail_stop(cx, node);
         }
         if result == Err(DiskError::Full) {
-            // There may be room again since the batch was written, and nobody would tell a second time.
+            // Space may have been freed since the batch was written, and that would not be signalled again.
             running.store.set_full(host.disk.is_full());
             cx.mattered(FaultKind::DiskFull);
             cx.see(Seen::Forgot { node });
@@ -139,7 +140,8 @@ impl Hosts {
             Some(running) => running.keys_waiting.drain(..ended.len()).collect(),
             None => return,
         };
-        // All of them are applied by now: what the node reads when it hears of the first may be the work of the last.
+        // Report all operations to the oracles first. They are all applied, so a read made while the node handles the
+        // first result may already see the last.
         for ((_, outcome), keys) in ended.iter().zip(&keys) {
             match outcome {
                 StoreOutcome::Applied { done, .. } => writes_shown(cx, node, keys, done),
@@ -160,7 +162,7 @@ impl Hosts {
         }
     }
 
-    /// The tree is written out now and then, so that the log can give up segments.
+    /// Flushes the tree periodically, so that the WAL can release segments.
     fn flush(&mut self, cx: &mut Context, node: usize) {
         let plan = &cx.plan.shape.disk;
         let host = &mut self.all[node];
@@ -177,10 +179,11 @@ impl Hosts {
         cx.at(at, node, Event::Flushed { node: node as u32, generation, position });
     }
 
-    /// The disk has room again, and whoever was refused for want of it notices.
+    /// Frees the disk's space, and tells the store that it can write again.
     pub(crate) fn make_room(&mut self, cx: &mut Context, node: usize) {
         self.all[node].disk.set_capacity(u64::MAX);
-        // A real node that is shut out has closed its log: a mark behind a loss would say that nothing is missing.
+        // A real node that is fenced after a loss has closed its WAL: a commit marker after the gap would claim that
+        // nothing is missing.
         if let Some(running) = self.all[node].running_mut().filter(|running| running.node.sender().is_some()) {
             running.store.set_full(false);
             self.idle_later(cx, node);
@@ -208,7 +211,7 @@ impl Hosts {
         }
     }
 
-    /// The disk has failed its node: nothing more is acknowledged, and the process starts again from the disk.
+    /// Stops a node after a disk error. It acknowledges nothing more, and restarts from its disk.
     fn fail_stop(&mut self, cx: &mut Context, node: usize) {
         cx.mark("host: the disk failed and the node stopped");
         let down = self.all[node].down_after_stop;
@@ -221,7 +224,7 @@ impl Hosts {
         self.crash(cx, node, crash.disk, crash.down);
     }
 
-    /// A process dies and is started again after a while.
+    /// Kills a node's process, and schedules its restart after `down` microseconds.
     pub(crate) fn crash(&mut self, cx: &mut Context, node: usize, fate: DiskFate, down: u64) {
         if self.all[node].running().is_none() {
             return;
@@ -239,7 +242,7 @@ impl Hosts {
         if let Some((recorded, trace)) = &mut self.recording
             && *recorded == node
         {
-            // The last life is the one that is kept.
+            // Only the last process is recorded.
             *trace = None;
         }
         let generation = self.all[node].generation;
@@ -247,7 +250,7 @@ impl Hosts {
         cx.at(at, node, Event::Restart { node: node as u32, generation });
     }
 
-    /// A process begins.
+    /// Starts a process.
     pub(crate) fn start(&mut self, cx: &mut Context, node: usize) {
         let (founding, shape) = (&self.founding, &cx.plan.shape);
         let host = &mut self.all[node];
@@ -256,7 +259,7 @@ impl Hosts {
         let last = host.config.take().filter(is_binding);
         let config = last.unwrap_or_else(|| node_settings::draw(shape, &self.config, node, host.generation));
         host.config = Some(config.clone());
-        // Whoever had been a member and finds an empty disk may be started as new by mistake: its peers must notice.
+        // A former member with an empty disk may be started as a new node by mistake, and its peers must detect that.
         let mistaken = host.was_member && host.stream.one_in(2);
         let empty = match host.is_founder && !mistaken {
             true => EmptyDisk::Found,
@@ -283,28 +286,28 @@ impl Hosts {
             self.compare_recovered(cx, node);
         }
         cx.mark(match start {
-            Start::Founded => "host: founded",
+            Start::Founded => "host: bootstrapped",
             Start::Recovered => "host: recovered",
-            Start::Blank => "host: blank",
+            Start::Blank => "host: started without an identity",
         });
         cx.said.push(Said::Started { node: node as u32 });
-        // The first tick starts the boot.
+        // The first tick starts the boot sequence.
         self.feed(cx, node, Input::Tick);
     }
 
-    /// A log that reports no loss reaches as far as it was durable. Rot is no excuse, unless no mark was left
-    /// to tell the newest batch from a torn one. Then the disk is an older copy of itself.
+    /// Checks that a WAL that reports no loss reaches its last durable position. Bit rot excuses a shorter WAL only if
+    /// no commit marker distinguished the newest batch from a torn tail. The disk then counts as rolled back.
     fn compare_log(&mut self, cx: &mut Context, node: usize) {
         let Some((synced, recovered)) = self.all[node].fallen_back() else { return };
         if !self.all[node].may_hide_rot {
             return cx.see(Seen::Shortened { node, synced, recovered });
         }
-        cx.mark("host: rot has taken the end of a log unnoticed");
+        cx.mark("host: bit rot truncated a WAL without detection");
         self.witnesses.iter_mut().for_each(|witnesses| witnesses.put_back(node));
         cx.see(Seen::Replaced { node, is_empty: false });
     }
 
-    /// What was on disk before is there again.
+    /// Reports the recovered records to the oracles, which check that nothing durable was lost.
     fn compare_recovered(&self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running() else { return };
         let tree = running.store.tree();
@@ -334,7 +337,7 @@ impl Hosts {
     }
 }
 
-/// Which kind of record armed a fault of the disk.
+/// Returns the kind of planned fault that armed a disk fault.
 fn kind_of(fault: &super::disk::Fault) -> FaultKind {
     use super::disk::Fault;
     match fault {
@@ -346,14 +349,14 @@ fn kind_of(fault: &super::disk::Fault) -> FaultKind {
     }
 }
 
-/// The store refused what a node asked of it.
+/// Handles an error from the store.
 pub(in crate::world) fn refused(cx: &mut Context, error: StoreError) {
     if error == StoreError::Corrupt {
         cx.mattered(FaultKind::TreeRot);
     }
 }
 
-/// A node reports writes of these keys as done, one for each step of an operation.
+/// Reports the completed writes of an operation to the oracles. `keys` has one entry per step.
 pub(in crate::world) fn writes_shown(cx: &mut Context, node: usize, keys: &[Option<u32>], done: &Several<Done>) {
     for (key, done) in keys.iter().zip(done.iter()) {
         let Some(key) = key.map(|key| key as usize) else { continue };

@@ -1,14 +1,14 @@
-//! The tree below a simulated node's log: an ordered map that a crash throws back.
+//! The simulated tree below a node's WAL: an ordered map that a crash rolls back.
 //!
-//! A real tree keeps what was applied in memory until it is flushed, and a crash may leave it at any point since its
-//! last flush. So this one is two maps, as it is and as it was flushed, and the batches between them; a crash applies as
-//! many of these to the flushed map as the disk's stream says.
+//! A real tree keeps applied changes in memory until it is flushed, and a crash may leave it at any point since its
+//! last flush. This one therefore keeps two maps, the current and the flushed state, and the batches between them. A
+//! crash applies some prefix of those batches to the flushed map, chosen by the disk's random stream.
 //!
-//! A damaged part takes a stretch of rows away: whoever asks for one of them is refused, whatever was written there since
-//! and however often the node starts, until the whole tree is another one, or the node writes the loss off. Then these rows are gone.
+//! Damage makes a range of rows unreadable. Every read of such a row fails, regardless of later writes and restarts,
+//! until the whole tree is replaced or the node writes off the loss, which deletes the rows.
 //!
-//! Worlds are cloned for snapshots and branches, so clones share what neither has changed since: the first write to a
-//! partition's rows after a clone copies these alone.
+//! Worlds are cloned for snapshots and branches, so clones share unchanged data. The first write to a partition after a
+//! clone copies only that partition's rows.
 
 use bytes::Bytes;
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
@@ -20,19 +20,19 @@ use quorate_core::types::version::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A map with a memory of what a crash may take back.
+/// An ordered map that remembers which changes a crash may undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SimTree {
     live: MapTree,
     flushed: MapTree,
-    /// Applied since the last flush, oldest first.
+    /// The batches applied since the last flush, oldest first.
     since: Vec<Shared<TreeBatch>>,
     damaged: Vec<Damage>,
-    /// What the node waits for no longer, and since which position.
+    /// The losses that the node has written off, each with its log position.
     written_off: Vec<(LogPosition, WrittenOff)>,
 }
 
-/// A stretch that cannot be read.
+/// A range of unreadable rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Damage {
     number: u32,
@@ -41,33 +41,33 @@ struct Damage {
 }
 
 impl SimTree {
-    /// What a row holds.
+    /// Returns the value of a row.
     pub(crate) fn value(&self, row: &Row) -> Option<&RowValue> {
         self.live.value(row)
     }
 
-    /// The record of a row.
+    /// Returns the record in a row.
     pub(crate) fn record(&self, row: &Row) -> Option<&Record> {
         self.live.value(row)?.record()
     }
 
-    /// The rows of a range, whether they can be read or not.
+    /// Returns the rows of a range, including damaged ones.
     pub(crate) fn rows(&self, range: RowRange) -> impl Iterator<Item = (&Bytes, &RowValue)> {
         self.live.rows(range)
     }
 
-    /// The rows of a kind, whether they can be read or not.
+    /// Returns the rows of a kind, including damaged ones.
     pub(crate) fn of_kind(&self, kind: RowKind) -> impl Iterator<Item = (RowRange, &Bytes, &RowValue)> {
         self.live.of_kind(kind)
     }
 
-    /// From now on no row from `first` to `last` can be read.
+    /// Makes all rows from `first` to `last` unreadable.
     pub(crate) fn damage(&mut self, first: Row, last: Row) {
         let number = self.damaged.len() as u32;
         self.damaged.push(Damage { number, first, last });
     }
 
-    /// The stretches that still take something of a range away.
+    /// Returns the damage that has not been written off for `range`.
     fn losses(&self, range: RowRange) -> impl Iterator<Item = &Damage> {
         let off = move |damage: &Damage| {
             let is = |(_, off): &(LogPosition, WrittenOff)| {
@@ -78,44 +78,44 @@ impl SimTree {
         self.damaged.iter().filter(move |damage| !range.kind.is_own() && !off(damage))
     }
 
-    /// Whether a row cannot be read.
+    /// Returns whether a row is unreadable.
     pub(crate) fn is_damaged(&self, row: &Row) -> bool {
         !self.damaged.is_empty() && self.losses(row.range).any(|lost| lost.first <= *row && *row <= lost.last)
     }
 
-    /// Whether something of a range cannot be read.
+    /// Returns whether any part of `range` is unreadable.
     pub(crate) fn is_damaged_in(&self, range: RowRange) -> bool {
         self.losses(range).any(|lost| lost.first.range <= range && range <= lost.last.range)
     }
 
-    /// Whether anything cannot be read.
+    /// Returns whether any row is unreadable.
     pub(crate) fn is_damaged_anywhere(&self) -> bool {
         !self.lost().is_empty()
     }
 
-    /// The position it stands for.
+    /// Returns the log position of the last applied batch.
     pub(crate) fn applied(&self) -> LogPosition {
         self.live.applied()
     }
 
-    /// How many keys have a value.
+    /// Returns the number of keys that have a value.
     #[cfg(test)]
     pub(crate) fn keys(&self) -> u64 {
         self.live.keys()
     }
 
-    /// How many batches a crash may take back.
+    /// Returns the number of batches that a crash may undo.
     pub(crate) fn unflushed(&self) -> usize {
         self.since.len()
     }
 
-    /// Everything up to `position` is on disk: no crash takes it back any more.
+    /// Records that everything through `position` is on disk and survives a crash.
     pub(crate) fn flushed(&mut self, position: LogPosition) {
         let covered = self.since.iter().take_while(|batch| batch.applied <= position).count();
         self.flush(covered);
     }
 
-    /// A crash: of the batches since the last flush only the first `kept` remain.
+    /// Simulates a crash that keeps only the first `kept` batches since the last flush.
     pub(crate) fn throw_back(&mut self, kept: usize) {
         self.flush(kept.min(self.since.len()));
         self.since.clear();
@@ -197,7 +197,7 @@ mod tests {
         let range = RowRange { kind: RowKind::Expiry, group: GroupId(0), partition: PartitionId(1) };
         range.row(Bytes::from_static(key.as_bytes()))
     }
-    /// These keys hold the position from now on, and the last one of the batch before is gone.
+    /// Returns a batch that sets each of `keys` to the position `at`. If `at` is even, it also deletes key "a".
     fn batch(at: u64, keys: &[&'static str]) -> TreeBatch {
         let value = || Some(RowValue::Bytes(Bytes::copy_from_slice(&at.to_le_bytes())));
         let mut rows: BTreeMap<Row, Option<RowValue>> = keys.iter().map(|key| (row(key), value())).collect();

@@ -1,4 +1,4 @@
-//! The simulated store tells the story that every store tells, with crashes between any two moments of its disk.
+//! Runs the store conformance tests on the simulated store, with crashes at every point of its disk I/O.
 
 #[path = "../../../../core/tests/store/conformance.rs"]
 mod conformance;
@@ -46,7 +46,7 @@ impl Subject for Simulated {
     }
 
     fn crash(&mut self, chance: u64) -> bool {
-        // In the middle of a batch, before its sync or after it, or with nothing under way.
+        // Crash with no batch in flight, or with one that is written and either synced or not.
         if !chance.is_multiple_of(3)
             && let Some(batch) = self.store.seal()
         {

@@ -1,4 +1,4 @@
-//! What a voter promises, and whether its disk says the same in that moment.
+//! Vote probe: checks that a voter's vote or acknowledgement is on its disk at the moment it is sent.
 
 use crate::world::machine::tree::SimTree;
 use quorate_core::io::message::{Body, ConfigLogMessage};
@@ -27,7 +27,8 @@ impl Promise {
         }
     }
 
-    /// What of it is not on the disk, in words. Of entries only the last of the log can be looked up, and what was read needs no row.
+    /// Describes the part of the promise that is not on disk, if any. Only the last log entry can be looked up, and an
+    /// entry that is already applied needs no row.
     pub(in crate::world) fn unkept(self, node: &Node, tree: &SimTree) -> Option<String> {
         let held = |row| match tree.value(&row)? {
             RowValue::Bytes(bytes) => Fact::decode(bytes),

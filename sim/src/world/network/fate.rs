@@ -1,32 +1,32 @@
-//! What a message is called, and what becomes of it.
+//! Message identifiers and delivery outcomes.
 
 use quorate_core::io::message::{Body, Kind};
 use quorate_traces::FaultKind;
 use serde::{Deserialize, Serialize};
 
-/// The kinds of messages, by their [`Kind::index`].
+/// The names of the message kinds, indexed by [`Kind::index`].
 pub(crate) const KINDS: [&str; Kind::COUNT] = Kind::NAMES;
 
-/// The number of a message's kind.
+/// Returns the index of a message's kind.
 pub(crate) fn kind_of(body: &Body) -> u8 {
     body.kind().index() as u8
 }
 
-/// The stable name of a message: link, kind, and number of that kind on that link from 1.
+/// The stable identifier of a message: its link, its kind, and its number among that kind on that link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Name {
-    /// Who sent it; nodes count from 0 here.
+    /// The sender's zero-based index.
     pub(crate) from: u32,
-    /// To whom.
+    /// The receiver's zero-based index.
     pub(crate) to: u32,
-    /// See [`KINDS`].
+    /// An index into [`KINDS`].
     pub(crate) kind: u8,
-    /// Which of that kind on that link.
+    /// The message's number, starting at 1.
     pub(crate) count: u32,
 }
 
 impl Name {
-    /// As traces write it.
+    /// Converts the identifier to the form used in traces.
     pub(crate) fn public(&self) -> quorate_traces::MessageName {
         quorate_traces::MessageName {
             from: quorate_core::types::id::NodeId(self.from + 1),
@@ -37,15 +37,15 @@ impl Name {
     }
 }
 
-/// What becomes of one message.
+/// The delivery outcome of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fate {
-    /// When it arrives.
+    /// The arrival time, or `None` if it is lost.
     pub(crate) first: Option<u64>,
-    /// When a copy of it arrives.
+    /// The arrival time of a duplicate, if any.
     pub(crate) second: Option<u64>,
-    /// Which bit of the first turns on the way, modulo its length.
+    /// The bit that is flipped in the first copy, modulo the message length.
     pub(crate) flipped: Option<u64>,
-    /// The fault that mattered most.
+    /// The fault with the greatest effect on the message.
     pub(crate) because: Option<FaultKind>,
 }

@@ -1,4 +1,4 @@
-//! What faults have switched on: rates for all links, cuts and slowness of single ones.
+//! The active network faults: global rates, and per-link partitions and delays.
 
 use super::fate::Fate;
 use crate::rng::Dice;
@@ -6,31 +6,31 @@ use quorate_traces::FaultKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The state of the network beyond its plan. Rates are per million messages.
+/// The faults currently applied to the network. Rates are per million messages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Impairments {
-    /// Messages that are lost.
+    /// The loss rate.
     pub(crate) loss: u32,
-    /// Messages that arrive twice.
+    /// The duplication rate.
     pub(crate) duplicate: u32,
-    /// Messages that are kept and come again, and for how long at most.
+    /// The replay rate and the maximum replay delay.
     pub(crate) replay: (u32, u64),
-    /// Messages in which a bit turns.
+    /// The corruption rate.
     pub(crate) corrupt: u32,
-    /// Kinds that do not pass.
+    /// The message kinds that are dropped.
     pub(crate) filtered: BTreeSet<u8>,
-    /// Limits of the links in bytes a second; the lowest holds.
+    /// Bandwidth limits in bytes per second. The lowest applies.
     pub(crate) throttles: Vec<u64>,
-    /// The longest messages that pass; the lowest holds.
+    /// Message size limits in bytes. The lowest applies.
     pub(crate) longest: Vec<u64>,
-    /// For each link: how many cuts hold, and the kind of the last one.
+    /// For each link, the number of active partitions and the kind of the latest.
     cuts: Vec<(u8, Option<FaultKind>)>,
     slow: Vec<u64>,
     nodes: u32,
 }
 
 impl Impairments {
-    /// A network of so many nodes, whole.
+    /// Creates a fault-free state for `nodes` nodes.
     pub(crate) fn new(nodes: u32) -> Self {
         Self {
             loss: 0,
@@ -46,7 +46,7 @@ impl Impairments {
         }
     }
 
-    /// Everything is whole again.
+    /// Removes all faults.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.nodes);
     }
@@ -55,7 +55,7 @@ impl Impairments {
         (self.nodes * self.nodes) as usize
     }
 
-    /// One more cut of a link.
+    /// Adds a partition that blocks a link.
     pub(crate) fn add_cut(&mut self, link: u32, kind: FaultKind) {
         let links = self.links();
         self.cuts.resize(links, (0, None));
@@ -63,14 +63,14 @@ impl Impairments {
         *cut = (cut.0.saturating_add(1), Some(kind));
     }
 
-    /// One cut less.
+    /// Removes one partition from a link.
     pub(crate) fn remove_cut(&mut self, link: u32) {
         if let Some((count, _)) = self.cuts.get_mut(link as usize) {
             *count = count.saturating_sub(1);
         }
     }
 
-    /// Whether a link is cut, and by what.
+    /// Returns the kind of fault that blocks a link, if any.
     pub(crate) fn cut(&self, link: u32) -> Option<FaultKind> {
         match self.cuts.get(link as usize) {
             Some(&(count, kind)) if count > 0 => kind,
@@ -78,7 +78,7 @@ impl Impairments {
         }
     }
 
-    /// A link becomes slower, or faster again.
+    /// Adds `by` to a link's latency if `on` is true, and subtracts it otherwise.
     pub(crate) fn slow_down(&mut self, link: u32, by: u64, on: bool) {
         let links = self.links();
         self.slow.resize(links, 0);
@@ -86,14 +86,14 @@ impl Impairments {
         *slow = if on { slow.saturating_add(by) } else { slow.saturating_sub(by) };
     }
 
-    /// How much slower a link is.
+    /// Returns the extra latency of a link.
     pub(crate) fn slowed(&self, link: u32) -> u64 {
         self.slow.get(link as usize).copied().unwrap_or(0)
     }
 
-    /// What the rates do to one message.
+    /// Applies the rates and filters to one message.
     pub(super) fn touch(&self, fate: &mut Fate, (kind, bytes): (u8, usize), dice: &mut Dice, now: u64) {
-        // Four throws in a fixed order, whichever rates are on: one more rate changes no other throw.
+        // Always draw four numbers in a fixed order, so that enabling one rate does not affect the others.
         let (lost, repeated, kept, damaged) = (
             dice.chance_or_skip(self.loss),
             dice.chance_or_skip(self.duplicate),
@@ -127,7 +127,7 @@ impl Impairments {
 }
 
 impl Dice {
-    /// A throw that is made even if its rate is zero.
+    /// Returns true with the given probability. Consumes a random number even if the rate is zero.
     fn chance_or_skip(&mut self, per_million: u32) -> bool {
         self.below(1_000_000) < u64::from(per_million)
     }

@@ -1,13 +1,14 @@
-//! The network: what becomes of each message.
+//! The simulated network: decides the delivery of each message.
 //!
-//! A post office with a temper. Every message is named by its link, its kind and its number of that kind on that link,
-//! so a decision about it holds even if everything around it changes. Its fate is one word of its link's stream: how
-//! long it takes, whether it is lost, repeated, kept for much later, or damaged on the way.
+//! A message is identified by its link, its kind and its number among the messages of that kind on that link, so a
+//! directive for it stays valid when the rest of the run changes. One random word from the link's stream determines its
+//! latency and whether it is lost, duplicated, replayed much later or corrupted.
 //!
-//! The *impairments* are what faults have switched on at the moment: rates, cuts and slow links. Cuts hold at sending and at
-//! arrival. On links with order (streams, as TCP's) no message overtakes another; without, each goes alone.
+//! *Impairments* are the currently active network faults: rates, partitions and slow links. Partitions are checked both
+//! when a message is sent and when it arrives. FIFO links preserve order, like TCP; on other links each message is
+//! independent.
 //!
-//! State per link exists only once something was sent on it, so large clusters cost what they use.
+//! Per-link state is allocated on first use, so large clusters pay only for the links they use.
 
 mod fate;
 mod impairments;
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long a message waits in line at most, in microseconds: what would wait longer is dropped, as by a full buffer.
+/// Maximum queueing delay in microseconds. A message that would wait longer is dropped, as by a full buffer.
 const QUEUE_MAX: u64 = 1_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,11 +31,11 @@ struct Link {
     counts: Box<[u32]>,
     last_arrival: u64,
     busy_until: u64,
-    /// What had been sent when the connection broke last.
+    /// The value of `counts` at the last connection reset.
     broken_at: Box<[u32]>,
 }
 
-/// All links.
+/// All links between the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Network {
     nodes: u32,
@@ -46,16 +47,16 @@ pub(crate) struct Network {
     held_back: Option<(u32, u64)>,
     links: Vec<Option<Box<Link>>>,
     decided: BTreeMap<Name, (Act, u64)>,
-    /// Directives that have met their message.
+    /// The number of directives that have matched a message.
     pub(crate) matched: u64,
-    /// What rates have done to single messages, if that is noted.
+    /// The random drops and duplications of individual messages, if recording is enabled.
     pub(crate) noted: Option<Vec<(Name, Act, u64)>>,
-    /// What is switched on now.
+    /// The active network faults.
     pub(crate) impairments: Impairments,
 }
 
 impl Network {
-    /// The links of a cluster of so many nodes.
+    /// Creates the network of a cluster with `nodes` nodes.
     pub(crate) fn new(
         seed: u64,
         nodes: u32,
@@ -85,7 +86,7 @@ impl Network {
         network
     }
 
-    /// Decides about a message that has not been sent yet. A kind that this build does not know matches nothing.
+    /// Adds a directive for a message that has not been sent yet. A kind unknown to this build matches nothing.
     pub(crate) fn direct(&mut self, directive: &Directive) {
         let message = &directive.message;
         let kind = KINDS.iter().position(|&kind| kind == message.kind);
@@ -96,7 +97,7 @@ impl Network {
         }
     }
 
-    /// Whether this message has been sent, lost or not.
+    /// Returns whether the message has been sent, even if it was lost.
     pub(crate) fn has_sent(&self, message: &MessageName) -> bool {
         let kind = KINDS.iter().position(|&kind| kind == message.kind);
         let ends = message.from.0.checked_sub(1).zip(message.to.0.checked_sub(1));
@@ -105,14 +106,14 @@ impl Network {
         link.is_some_and(|link| link.counts[kind] >= message.count)
     }
 
-    /// Nothing is lost, cut or slowed any more, and nothing is held back by the scheduler: on links that keep the order,
-    /// one message held back often enough would leave no time for anything.
+    /// Ends all network faults and the scheduler's extra delays. On FIFO links, repeated delays would otherwise prevent
+    /// all progress.
     pub(crate) fn heal(&mut self) {
         self.impairments.clear();
         self.held_back = None;
     }
 
-    /// From here on chance is drawn from another seed.
+    /// Reseeds the random streams of all links.
     pub(crate) fn reseed(&mut self, seed: u64) {
         self.seed = seed;
         for (index, link) in self.links.iter_mut().enumerate() {
@@ -123,7 +124,7 @@ impl Network {
         }
     }
 
-    /// A message of `bytes` bytes leaves at `now`.
+    /// Sends a message of `bytes` bytes at time `now`, and returns its name and delivery.
     pub(crate) fn send(&mut self, now: u64, from: u32, to: u32, kind: u8, bytes: usize) -> (Name, Fate) {
         let index = from * self.nodes + to;
         let seed = self.seed;
@@ -139,7 +140,7 @@ impl Network {
         });
         link.counts[usize::from(kind)] += 1;
         let name = Name { from, to, kind, count: link.counts[usize::from(kind)] };
-        // One word for each message, whatever is switched on.
+        // Consume exactly one word per message, regardless of the active faults.
         let mut dice = Dice(link.stream.word());
         let mut at = now + dice.latency(&self.plan.latency).max(1);
         let rack = |node: u32| node % self.racks;
@@ -157,7 +158,7 @@ impl Network {
             at += by;
         }
         let throttle = impairments.throttles.iter().copied().min();
-        // A plan without a limit says 0.
+        // A bandwidth of 0 means unlimited.
         let limit = throttle.into_iter().chain(Some(self.plan.bandwidth).filter(|&limit| limit > 0)).min();
         let mut is_full = false;
         if let Some(limit) = limit {
@@ -202,8 +203,7 @@ impl Network {
         (name, fate)
     }
 
-    /// The connection of two nodes breaks: what is on its way between them will not arrive. A copy that somebody has
-    /// kept may.
+    /// Resets the connection between two nodes. Messages in flight are lost, but replayed duplicates may still arrive.
     pub(crate) fn break_connection(&mut self, a: u32, b: u32) {
         for index in [self.link(a, b), self.link(b, a)] {
             if let Some(link) = &mut self.links[index as usize] {
@@ -212,29 +212,29 @@ impl Network {
         }
     }
 
-    /// Whether a message was on its way when its connection broke.
+    /// Returns whether the message was sent before the last reset of its connection.
     pub(crate) fn was_broken(&self, name: &Name) -> bool {
         let link = &self.links[self.link(name.from, name.to) as usize];
         link.as_ref().is_some_and(|link| name.count <= link.broken_at[usize::from(name.kind)])
     }
 
-    /// Whether a message that arrives now meets a cut.
+    /// Returns the fault that blocks the message's link at its arrival, if any.
     pub(crate) fn cut_at_arrival(&self, name: &Name) -> Option<FaultKind> {
         self.impairments.cut(name.from * self.nodes + name.to)
     }
 
-    /// Whether something lies between two nodes, in either direction.
+    /// Returns whether two nodes are partitioned in either direction.
     pub(crate) fn is_cut(&self, a: u32, b: u32) -> bool {
         [self.link(a, b), self.link(b, a)].into_iter().any(|link| self.impairments.cut(link).is_some())
     }
 
-    /// The index of a link in the tables of links.
+    /// Returns the index of a link in the per-link tables.
     pub(crate) fn link(&self, from: u32, to: u32) -> u32 {
         from * self.nodes + to
     }
 }
 
-/// What the rates made of a message, as a directive that does the same.
+/// Converts a random drop or duplication to the equivalent directive.
 fn decided_by_rates(fate: &Fate, at: u64) -> Option<(Act, u64)> {
     match (fate.because?, fate.second) {
         (FaultKind::Loss | FaultKind::Filter | FaultKind::Corrupt | FaultKind::LargeLost, _) => Some((Act::Drop, 0)),

@@ -1,4 +1,4 @@
-//! What the disks of a chain's members hold, looked up when it matters.
+//! Chain probes: inspect the disks of a chain's members when an update is committed or the configuration changes.
 
 use crate::oracle::Seen;
 use crate::world::context::Context;
@@ -11,18 +11,18 @@ use quorate_core::types::row::RowValue;
 use quorate_core::types::version::Version;
 
 impl Hosts {
-    /// The last member of a chain says that everybody has all updates up to a place.
+    /// Checks the members' disks when the tail `node` reports all updates through position `up_to` as committed.
     pub(in crate::world) fn committed(&self, cx: &mut Context, node: usize, of: ChainId, up_to: u64) {
-        // Nobody listens to whoever has slept through a change; others may have been left out, and have come back, since.
+        // A report from a stale epoch is ignored by every node. Members may have been removed and readmitted since.
         if !cx.oracles.chains.is_latest((of.group, of.partition), of.epoch) {
             return;
         }
-        let running = self.all[node].running().expect("it has just spoken");
+        let running = self.all[node].running().expect("the node has just sent a message");
         let Some(cluster) = running.node.cluster() else { return };
         let ours = update_at(running.store.tree(), of, up_to);
         let members = cluster.replicas(of.group, of.partition).chain();
         for member in members.all().map(|member| member.0 as usize - 1) {
-            // What a process that is down had written stands in its log; of one that has just started as well.
+            // Skip members that are down: their latest writes may be only in their WAL.
             let Some(running) = self.all[member].running() else { continue };
             if update_at(running.store.tree(), of, up_to) != ours && !is_settled(running.store.tree(), of, up_to) {
                 cx.see(Seen::Lacks { node, member, place: up_to });
@@ -30,7 +30,8 @@ impl Hosts {
         }
     }
 
-    /// A node acts by another state of the cluster: whatever it serves now it must hold.
+    /// Checks that `node`, having applied a new configuration, holds the acknowledged writes of every chain key that it
+    /// serves.
     pub(in crate::world) fn serves(&self, cx: &mut Context, node: usize, cluster: &ClusterState) {
         if !cluster.has_chains() {
             return;
@@ -61,12 +62,13 @@ fn update_in(value: &RowValue) -> Option<Update> {
     if let RowValue::Bytes(bytes) = value { Update::decode(bytes) } else { None }
 }
 
-/// The version of the update at a place, if it is there.
+/// Returns the version of the update at `position`, if the tree holds it.
 fn update_at(tree: &SimTree, ChainId { group, partition, .. }: ChainId, place: u64) -> Option<Version> {
     Some(update_in(tree.value(&row_at(updates(group, partition), place))?)?.version)
 }
 
-/// Whether everything up to a place came among the rows of somebody who has joined.
+/// Returns whether a member received everything through `position` in the state transfer when it joined, rather than as
+/// separate updates.
 fn is_settled(tree: &SimTree, ChainId { group, partition, .. }: ChainId, place: u64) -> bool {
     let page = tree.value(&row_at(updates(group, partition), 0));
     let page = page.and_then(|value| if let RowValue::Bytes(bytes) = value { Page::decode(bytes) } else { None });

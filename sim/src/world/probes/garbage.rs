@@ -1,5 +1,5 @@
-//! What nobody waits for, and has to go all the same: values that have ended, copies that have moved away, notes of what homes
-//! have missed, and doubts of who is there. And how much there may be of what is kept for others, until then.
+//! Garbage probes: look for state that must disappear without any request, namely expired values, moved partitions,
+//! hints and false suspicions. Also measures the size of each node's hints.
 
 use crate::oracle::{HintBytes, Leftover, Seen};
 use crate::world::context::Context;
@@ -10,22 +10,23 @@ use quorate_core::types::time::WallTime;
 use quorate_core::types::version::Hlc;
 use quorate_traces::{FaultKind, Plan};
 
-/// A node clears one partition in the time of a request. Where that is longer than this, in microseconds, no run waits for it.
+/// The largest request timeout, in microseconds, for which a run waits for partition cleanup. A node drops one
+/// partition per request timeout.
 const REQUEST_MAX: u64 = 100_000;
 
-/// So long all of that may take in a cluster at rest, in microseconds.
+/// Returns the time within which an idle cluster must finish all cleanup, in microseconds.
 pub(in crate::world) fn gone_within(plan: &Plan) -> u64 {
     let (cluster, patience) = (&plan.shape.cluster, &plan.shape.patience);
     let places = u64::from(cluster.partitions) * cluster.keyspaces.len() as u64;
     2 * (places * patience.request + patience.drift_max) + 200 * patience.probe
 }
 
-/// The first thing that is still there, of those that were to go at that time.
+/// Returns the first leftover among the things that were due for cleanup at time `since`.
 pub(in crate::world) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option<Leftover> {
     if let Some((by, node)) = cx.oracles.missed() {
         return Some(Leftover::Missed { by, node });
     }
-    // A node waits for an end by its monotonic clock: with a wall that was wrong, for too long.
+    // A node schedules expiry on its monotonic clock, so it waits too long if its wall clock was wrong.
     let bent = [FaultKind::ClockSkew, FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift];
     let are_true = bent.into_iter().all(|kind| cx.audit.of_kind(kind).fired == 0);
     let (wall, is_brisk) =
@@ -39,7 +40,7 @@ pub(in crate::world) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option
             Some(_) => (are_true && record.ends()? < wall).then_some(Leftover::Ended { node, key }),
         }
     };
-    // That a full disk has kept notes which were to go is known in memory alone.
+    // If a full disk prevented the deletion of hints, that is remembered only in memory and is lost in a crash.
     let was_full =
         [FaultKind::DiskFull, FaultKind::CreateFails].into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
     let are_known = !was_full || hosts.nobody_died();
@@ -51,7 +52,7 @@ pub(in crate::world) fn first(cx: &Context, hosts: &Hosts, since: u64) -> Option
     (0..hosts.len()).find_map(|node| (0..cx.keys.len()).find_map(|key| left(node, key).or_else(|| noted(node, key))))
 }
 
-/// Weighs what a node keeps for others.
+/// Measures the hints on a node's disk and reports them to the oracles.
 pub(in crate::world) fn weigh_hints(cx: &mut Context, hosts: &Hosts, node: usize) {
     let host = &hosts.all[node];
     let Some(cluster) = host.cluster() else { return };

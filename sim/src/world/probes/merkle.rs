@@ -1,4 +1,4 @@
-//! What nodes say that they hold, against what their disks do.
+//! Merkle probes: compare the hashes that nodes report with the contents of their disks.
 
 use crate::oracle::Seen;
 use crate::world::context::Context;
@@ -12,11 +12,11 @@ use quorate_core::types::row::{RowRange, RowValue};
 use quorate_core::types::version::{Record, Summary};
 use std::collections::BTreeSet;
 
-/// Of so many partitions sums are checked at a time.
+/// The number of partitions whose hashes are checked in one scan.
 const SUMS_AT_ONCE: usize = 16;
 
 impl Hosts {
-    /// Nothing changes any more: every member whose disk has lost nothing is asked to compare itself with all others.
+    /// Starts the final anti-entropy round: every member with an intact disk compares itself with all others.
     pub(crate) fn compare(&mut self, cx: &mut Context) {
         self.same_at_rest = Some(BTreeSet::new());
         for node in 0..self.len() {
@@ -26,7 +26,7 @@ impl Hosts {
         }
     }
 
-    /// Whether all of them have found each other the same since.
+    /// Returns whether all intact members have found each other equal in the final round.
     pub(crate) fn have_compared(&self) -> bool {
         let whole = || (0..self.len()).filter(|&node| self.is_whole(node));
         let found = |one: usize, other: usize| {
@@ -36,9 +36,9 @@ impl Hosts {
         whole().all(|one| whole().all(|other| one == other || found(one, other)))
     }
 
-    /// A node has compared itself with another.
+    /// Handles the result of an anti-entropy comparison between `node` and a peer.
     pub(in crate::world) fn compared(&mut self, cx: &mut Context, node: usize, notice: RepairNotice) {
-        // Whoever has lost notes for others brings them nothing, though both see what is missing.
+        // A node that has lost hint rows repairs nothing, even though both sides see the difference.
         let are_whole = |with: NodeId| self.is_whole(node) && self.is_whole(with.0 as usize - 1);
         let is_judged = matches!(notice, RepairNotice::Differed { with, .. } if are_whole(with));
         match (&mut self.same_at_rest, notice) {
@@ -50,8 +50,8 @@ impl Hosts {
         }
     }
 
-    /// Whether what a node would tell others is what its disk holds, of a few of the partitions that clients ask for: others with
-    /// each `look`.
+    /// Checks that a node's Merkle hashes match its disk, for a few of the partitions that clients use. Each
+    /// `scan_number` selects different partitions.
     pub(crate) fn check_sums(&self, cx: &mut Context, node: usize, look: u64) {
         let Some(running) = self.all[node].running().filter(|running| running.is_idle()) else { return };
         let sums = cx.keys.places(look as usize * SUMS_AT_ONCE).take(SUMS_AT_ONCE).filter_map(|place| {
@@ -63,7 +63,7 @@ impl Hosts {
         }
     }
 
-    /// A node tells another what it holds.
+    /// Records the hashes that `node` sends to a peer.
     pub(in crate::world) fn compares(&mut self, node: usize, other: NodeId, sums: &[u64]) {
         if let Some(running) = self.all[node].running_mut() {
             let compared = || Compared { with: other, sums: sums.to_vec(), at: running.store.applied() };
@@ -71,7 +71,8 @@ impl Hosts {
         }
     }
 
-    /// A node has answered that it holds the same. Where neither has written anything since it was asked that can be looked up.
+    /// Checks a node's reply that its replicas equal those of `requester`. This is possible only if neither has written
+    /// anything since the request.
     pub(in crate::world) fn check_equal(&self, cx: &mut Context, node: usize, asker: usize, asked: &[u64]) {
         let (Some(one), Some(other)) = (self.all[node].running(), self.all[asker].running()) else { return };
         let told =
@@ -81,11 +82,11 @@ impl Hosts {
             return;
         }
         let are_homes = |homes: &[u32]| [node, asker].iter().all(|&home| homes.contains(&(home as u32)));
-        // Chains compare nothing.
+        // Chains do not use anti-entropy.
         let compared = cx.keys.iter().filter(|facts| are_homes(&facts.homes) && !facts.is_chained());
-        // Nor is a copy compared that is being brought what it lacks.
+        // Nor do replicas that are being rebuilt.
         let is_filled = |running: &Running, (group, partition): (GroupId, PartitionId)| {
-            let cluster = running.node.cluster().expect("a member knows its cluster");
+            let cluster = running.node.cluster().expect("a member has a cluster state");
             let replicas = cluster.replicas(group, partition);
             [node, asker].iter().any(|&home| replicas.is_filled_later(self.all[home].id))
         };
@@ -103,7 +104,7 @@ impl Hosts {
     }
 }
 
-/// Who tells a node what it holds, and what.
+/// Returns the sender and the hashes if `input` is a comparison request.
 pub(in crate::world) fn sums_told(input: &Input) -> Option<(usize, Vec<u64>)> {
     match input {
         Input::Message { from, message } => match &message.body {

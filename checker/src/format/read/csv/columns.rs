@@ -1,4 +1,4 @@
-//! The names of columns: which there are, where they stand, and what they tell about the rows below.
+//! CSV headers: the known column names, locating the header row, and the table layout that it implies.
 
 use crate::format::read::ReadError;
 
@@ -24,7 +24,7 @@ pub(super) enum Column {
     Skip,
 }
 
-/// The names of each column, without case, spaces and units.
+/// The accepted names of each column, in lower case and without spaces or units.
 const NAMES: [(Column, &[&str]); 17] = [
     (
         Column::Client,
@@ -100,7 +100,7 @@ const NAMES: [(Column, &[&str]); 17] = [
     (Column::Final, &["final"]),
 ];
 
-/// A column, and the unit that its name tells.
+/// Parses a column name into its column and its time unit, if it has one.
 pub(super) fn column(name: &str) -> Option<(Column, Option<&'static str>)> {
     const UNITS: [&str; 4] = ["ns", "us", "ms", "s"];
     let lower = name.trim().to_ascii_lowercase();
@@ -115,20 +115,20 @@ pub(super) fn column(name: &str) -> Option<(Column, Option<&'static str>)> {
     Some((column, unit))
 }
 
-/// Are there names of columns?
+/// Returns whether the text has a header row.
 pub(crate) fn is_header(text: &[u8]) -> bool {
     header(text).is_some()
 }
 
-/// The line of the names of columns, and how many lines are before it: it is the first, but for titles that spreadsheets
-/// have above their tables.
+/// Returns the number of lines before the header row, and the row itself. It is the first line, unless a spreadsheet
+/// put title lines above the table.
 pub(super) fn header(text: &[u8]) -> Option<(usize, &[u8])> {
     const TITLES_MAX: usize = 10;
     let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     let lines = text.split(|byte| *byte == end).map(<[u8]>::trim_ascii_end).enumerate();
     let mut lines = lines.filter(|(_, line)| !line.is_empty() && separator_said(line).is_none());
     let first = lines.next()?;
-    // Below a title all names must be known: it could be a row like any other.
+    // Below a title, every name must be known, because the line could otherwise be a data row.
     let names_columns = |line: &[u8], all: bool| {
         let line = String::from_utf8_lossy(line);
         SEPARATORS.into_iter().any(|separator| {
@@ -147,7 +147,7 @@ pub(super) fn header(text: &[u8]) -> Option<(usize, &[u8])> {
 
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 
-/// The line that tells a spreadsheet what stands between fields.
+/// Parses the `sep=` line with which spreadsheets declare the separator.
 pub(super) fn separator_said(line: &[u8]) -> Option<u8> {
     match line.trim_ascii() {
         [b's', b'e', b'p', b'=', separator] => Some(*separator),
@@ -155,14 +155,14 @@ pub(super) fn separator_said(line: &[u8]) -> Option<u8> {
     }
 }
 
-/// The columns of a file and how its rows are cut.
+/// The column layout of a file.
 pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     pub(super) names: Vec<String>,
     pub(super) unit: Option<&'static str>,
-    /// Between whole numbers and their parts stands a comma.
+    /// Whether a comma may be the decimal separator.
     pub(super) comma: bool,
-    /// Columns that nobody knows.
+    /// Names of the unknown columns, which are skipped.
     pub(super) passed_over: Vec<String>,
 }
 
@@ -178,20 +178,22 @@ impl Table {
                 return Ok((Column::Skip, None));
             }
             column(name).ok_or_else(|| {
-                let reason =
-                    format!("unknown column \"{}\" (--columns names them, - for those to pass over)", name.trim());
+                let reason = format!(
+                    "unknown column \"{}\" (name the columns with --columns, using - for those to skip)",
+                    name.trim()
+                );
                 ReadError::at(named_at, reason)
             })
         };
         let known: Vec<(Column, Option<&'static str>)> = names.iter().map(of).collect::<Result<_, _>>()?;
         let mut columns: Vec<Column> = known.iter().map(|(column, _)| *column).collect();
-        // What stands alone under the name of a type is the call.
+        // Without an operation column, a `type` column holds the operation.
         if !columns.contains(&Column::Called)
             && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
         {
             columns[at] = Column::Called;
         }
-        // Beside both ends of a call, ok and fail are how it ended.
+        // If rows have an invocation time, a `type` column holds the outcome.
         if columns.contains(&Column::Invoke)
             && let Some(at) = columns.iter().position(|column| *column == Column::Phase)
         {
@@ -199,7 +201,7 @@ impl Table {
         }
         for (at, column) in columns.iter().enumerate() {
             if *column != Column::Skip && columns[..at].contains(column) {
-                return Err(ReadError::at(named_at, format!("the column \"{}\" is there twice", names[at].trim())));
+                return Err(ReadError::at(named_at, format!("the column \"{}\" appears twice", names[at].trim())));
             }
         }
         let is_time = |column: Column| matches!(column, Column::Invoke | Column::Return | Column::Time);
@@ -208,7 +210,7 @@ impl Table {
         match units.as_slice() {
             [] => Ok(Table { columns, names, unit: None, comma: separator != b',', passed_over }),
             [unit] => Ok(Table { columns, names, unit: *unit, comma: separator != b',', passed_over }),
-            _ => Err(ReadError::at(named_at, "times of different units")),
+            _ => Err(ReadError::at(named_at, "the time columns have different units")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Rows are cut into fields: quotes, separators, ends of lines.
+//! Splits CSV text into rows and fields, handling quotes, separators and line endings.
 
 use super::columns::{SEPARATORS, column, header};
 use crate::Value;
@@ -39,7 +39,8 @@ impl<'a> Rows<'a> {
         Rows { bytes, at: 0, line: 1, separator: b',' }
     }
 
-    /// What stands between the fields of the first row: whatever makes most names of columns, or most fields.
+    /// Guesses the separator from the header row: the one that yields the most known column names, or the most fields
+    /// if `columns` is given.
     pub(super) fn guessed(&self, columns: Option<&str>) -> u8 {
         let first = self.bytes.split(|byte| matches!(byte, b'\n' | b'\r')).find(|line| !line.trim_ascii().is_empty());
         let named = header(self.bytes).filter(|_| columns.is_none()).map(|(_, line)| line).or(first);
@@ -71,7 +72,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// One field, and whether it ends its row.
+    /// Parses one field. Also returns whether it is the last of its row.
     fn field(&mut self) -> Result<(Field, bool), String> {
         let mut bytes = Vec::new();
         while self.bytes.get(self.at) == Some(&b' ') {
@@ -104,14 +105,14 @@ impl<'a> Rows<'a> {
                 Some(b'\r') if matches!(self.bytes.get(self.at), None | Some(b'\n')) => continue,
                 Some(b'\n') | None => true,
                 Some(b' ') if quoted => continue,
-                Some(_) if quoted => return Err("something follows a quoted field".to_string()),
+                Some(_) if quoted => return Err("unexpected text after a quoted field".to_string()),
                 Some(byte) => {
                     bytes.push(byte);
                     continue;
                 }
             };
             self.line += u64::from(last);
-            let mut text = String::from_utf8(bytes).map_err(|_| "a field is not UTF-8".to_string())?;
+            let mut text = String::from_utf8(bytes).map_err(|_| "a field contains invalid UTF-8".to_string())?;
             if !quoted {
                 text.truncate(text.trim_end().len());
             }

@@ -1,13 +1,16 @@
-//! Values separated by commas, semicolons, tabs or bars, with named columns: one operation a row, or one event.
+//! Parses delimiter-separated values (commas, semicolons, tabs or bars) with named columns. Each row is one operation
+//! or one event.
 //!
-//! The names come from the caller or from the first row. An operation has `op` (`f`), `invoke` (`start`) and `return`
-//! (`end`), and may have `client` (`process`), `key`, `value` (`to`), `from` (`expected`), `seen`, `result`, `version`,
-//! `level`, `error`, `output` (what a read returned, where `value` is what a write named). An event has `process`, `type`,
-//! `f` and may have `value`, `time`, `index` and the others. `-` passes a column over; case, spaces, units
-//! (`start_ms`, `End (ns)`) do not matter. Where every column that may matter is there, others are passed over, and said. An
-//! empty field is absent, a quoted empty one the empty text, a number a number unless it is quoted. Times are whole
-//! numbers, decimals or dates of ISO 8601. An empty `return` means that the operation never ended; without a `result`
-//! column what has ended is ok. Without a client each row is its own.
+//! Column names come from the caller or from the first row. An operation needs `op` (`f`), `invoke` (`start`) and
+//! `return` (`end`). It may have `client` (`process`), `key`, `value` (`to`), `from` (`expected`), `seen`, `result`,
+//! `version`, `level`, `error`, and `output` (a read's result, if `value` is a write's argument). An event needs
+//! `process`, `type` and `f`, and may have `value`, `time`, `index` and the others. A column named `-` is skipped.
+//! Case, spaces and unit suffixes (`start_ms`, `End (ns)`) are ignored when matching names. If all relevant columns are
+//! present, unknown ones are skipped with a note.
+//!
+//! An empty field is absent, a quoted empty field is the empty string, and an unquoted number is a number. Times are
+//! integers, decimals or ISO 8601 dates. An empty `return` means that the operation never ended. Without a `result`
+//! column, every operation that ended is ok. A row without a client is its own client.
 
 mod columns;
 mod fields;
@@ -65,10 +68,10 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
         && named_at > 1
         && separator_said(bytes.split(|byte| *byte == b'\n').next().unwrap_or_default()).is_none()
     {
-        notes.push(format!("{} lines above the names of the columns passed over", named_at - 1));
+        notes.push(format!("skipped {} lines above the column names", named_at - 1));
     }
     for name in &table.passed_over {
-        notes.push(format!("column \"{name}\" passed over"));
+        notes.push(format!("skipped column \"{name}\""));
     }
     let mut read =
         if events { read_events(&mut rows, &table, options, room) } else { read_operations(&mut rows, &table, room) }?;
@@ -76,7 +79,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, room: &mut Room) -> Resu
     Ok(read)
 }
 
-/// Calls `each` with every row that is not empty.
+/// Calls `each` for every non-empty row.
 fn for_each_row(
     rows: &mut Rows<'_>,
     table: &Table,
@@ -93,7 +96,7 @@ fn for_each_row(
             fields.pop();
         }
         if fields.len() != table.columns.len() {
-            let reason = format!("{} fields where {} columns are named", fields.len(), table.columns.len());
+            let reason = format!("the row has {} fields, but there are {} columns", fields.len(), table.columns.len());
             return Err(ReadError::at(line, reason));
         }
         each(Row { table, fields: &fields }, line)?;
@@ -120,7 +123,7 @@ fn read_operations(rows: &mut Rows<'_>, table: &Table, room: &mut Room) -> Resul
     })?;
     let mut notes = Vec::new();
     if own > 0 {
-        notes.push(format!("{own} rows name no client: each is its own"));
+        notes.push(format!("{own} rows have no client; each is treated as its own client"));
     }
     let all = moments.iter().flat_map(|(invoke, ret)| [Some(invoke), ret.as_ref()]).flatten();
     let scale = clock_time::Scale::of(all, table.unit);

@@ -1,4 +1,4 @@
-//! One row as an operation or an event.
+//! Converts one CSV row to an operation or an event.
 
 use super::columns::{Column, Table};
 use super::fields::Field;
@@ -29,7 +29,7 @@ impl<'a> Row<'a> {
         self.field(wanted).is_some_and(|field| field.quoted || !field.text.is_empty())
     }
 
-    /// The reason, with the name of the column that is at fault.
+    /// Returns `reason` with the name of the offending column appended.
     fn wrong(&self, at: Column, reason: &str) -> String {
         let name = self.table.columns.iter().position(|column| *column == at).map(|at| self.table.names[at].trim());
         format!("{reason} (column {})", name.unwrap_or("?"))
@@ -40,7 +40,7 @@ impl<'a> Row<'a> {
             "" => Ok(None),
             text => match Moment::read(text, self.table.comma) {
                 Some(moment) => Ok(Some(moment)),
-                None => Err(self.wrong(wanted, &format!("\"{text}\" is no time"))),
+                None => Err(self.wrong(wanted, &format!("\"{text}\" is not a valid time"))),
             },
         }
     }
@@ -73,32 +73,32 @@ impl<'a> Row<'a> {
         })
     }
 
-    /// The value of the call as a whole, where one column names it and another what came back.
+    /// Returns the operation's value: from the output column if there is one and the value comes from the result,
+    /// otherwise from the value column.
     fn value_of(&self, kind: Kind) -> Value {
         let answers = kind.learns_its_value() && self.table.has(Column::Answer);
         self.value(if answers { Column::Answer } else { Column::Value })
     }
 
-    /// One operation, its times still as they are written.
+    /// Converts the row to an operation. Its times are returned separately, not yet scaled.
     pub(super) fn operation(
         &self,
         client: crate::ClientId,
         key: crate::KeyId,
     ) -> Result<(Operation, (Moment, Option<Moment>)), String> {
         let kind = self.kind()?;
-        let invoke = self
-            .time(Column::Invoke)?
-            .ok_or_else(|| self.wrong(Column::Invoke, "the time of invocation is missing"))?;
+        let invoke =
+            self.time(Column::Invoke)?.ok_or_else(|| self.wrong(Column::Invoke, "the invocation time is missing"))?;
         let ret = self.time(Column::Return)?;
         let outcome = self.outcome(ret.is_some())?;
         if outcome != Outcome::Unknown && ret.is_none() {
-            return Err(self.wrong(Column::Return, "an operation has ended but has no time of return"));
+            return Err(self.wrong(Column::Return, "the operation has an outcome but no return time"));
         }
         let mut operation = Operation::new(client, key, kind, self.value_of(kind), 0, 0);
         operation.outcome = outcome;
         if kind == Kind::Cas {
             if !self.table.has(Column::Expected) {
-                return Err("a cas needs the column \"from\" too".to_string());
+                return Err("a cas also needs the column \"from\"".to_string());
             }
             operation.set_expected(self.value(Column::Expected));
         }
@@ -121,7 +121,7 @@ impl<'a> Row<'a> {
         Level::from_name(level).ok_or_else(|| self.wrong(Column::Level, &format!("unknown level \"{level}\"")))
     }
 
-    /// One event and its time; `None` for those of the nemesis.
+    /// Converts the row to an event and its time. Returns `None` for a nemesis event.
     pub(super) fn event(&self, line: u64) -> Result<Option<(Event<'static>, Option<Moment>)>, String> {
         let client = self.text(Column::Client);
         if client.trim_start_matches(':') == "nemesis" {
@@ -132,7 +132,7 @@ impl<'a> Row<'a> {
         }
         let phase = self.text(Column::Phase).trim_start_matches(':').to_ascii_lowercase();
         let phase = Phase::from_name(&phase)
-            .ok_or_else(|| self.wrong(Column::Phase, &format!("unknown type of event \"{phase}\"")))?;
+            .ok_or_else(|| self.wrong(Column::Phase, &format!("unknown event type \"{phase}\"")))?;
         let kind = self.kind()?;
         let mut value = match phase {
             Phase::Invoke => self.value(Column::Value),

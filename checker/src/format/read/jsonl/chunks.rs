@@ -1,27 +1,27 @@
-//! A long input in pieces that end with their lines, scanned on several threads.
+//! Parallel parsing: splits the input into chunks at line boundaries and scans them on a thread pool.
 
 use super::{Chunk, scan};
 use crate::format::read::ReadError;
 use rayon::prelude::*;
 use std::io::{ErrorKind, Read};
 
-/// Scanned by one thread at a time, and small enough to lie in its cache.
+/// Chunk size. One thread scans a chunk, so it should fit in that core's cache.
 const CHUNK_BYTES: usize = 256 << 10;
-/// So many chunks are read by one thread before others are even started, and so many are given to each at a time.
+/// Chunks per thread in each batch. Also the number of chunks scanned sequentially before the thread pool is started.
 const CHUNKS_EACH: usize = 4;
-/// What one of them takes at most about, once it is scanned and before what it holds is counted.
+/// Approximate maximum memory of a scanned chunk, before its contents are charged to the budget.
 pub(crate) const CHUNK_ROOM: usize = 2 << 20;
-/// A line longer than this is refused: more than a 1 MiB value in base64 needs.
+/// Maximum line length. Ample for a 1 MiB value in base64.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Calls `each` with the scanned chunks, in order, and the number of the lines before each; so many at most are scanned at
-/// a time.
+/// Calls `each`, in input order, with every scanned chunk and the number of lines before it. Scans at most
+/// `max_concurrent` chunks at a time.
 pub(crate) fn for_each_chunk(
     mut input: impl Read,
     at_once_max: usize,
     mut each: impl FnMut(&mut Chunk, u64) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
-    // Bytes and lines have their places for the whole file: fresh pages cost as much as scanning what is on them.
+    // Reuse the buffers for the whole file: faulting in fresh pages costs as much as scanning them.
     let mut places: Vec<(Text, Chunk)> = Vec::new();
     let mut rest = Vec::new();
     let (mut lines, mut chunks) = (0, 0);
@@ -55,7 +55,7 @@ pub(crate) fn for_each_chunk(
     Ok(())
 }
 
-/// Room for the bytes of one chunk, used again and again.
+/// A reusable buffer for the bytes of one chunk.
 #[derive(Default)]
 struct Text {
     room: Vec<u8>,
@@ -67,8 +67,8 @@ impl Text {
         &self.room[..self.filled]
     }
 
-    /// Takes in `rest` and the next bytes up to a line end, leaves what is behind that in `rest`, and tells whether the
-    /// input has ended.
+    /// Fills the buffer with `rest` and further input up to a line boundary, and leaves the remainder in `rest`.
+    /// Returns whether the input has ended.
     fn fill(&mut self, input: &mut impl Read, rest: &mut Vec<u8>) -> Result<bool, ReadError> {
         self.filled = 0;
         self.grow(rest.len() + CHUNK_BYTES);
@@ -99,7 +99,7 @@ impl Text {
 
     fn grow(&mut self, bytes: usize) {
         if self.room.is_empty() {
-            // Pages of zeros that nobody touches are free.
+            // Zeroed pages cost nothing until they are touched.
             self.room = vec![0; bytes];
         } else if self.room.len() < bytes {
             self.room.resize(bytes, 0);

@@ -1,4 +1,5 @@
-//! Lines become calls: openings find their ends, and the order of events breaks the ties of their times.
+//! Assembles parsed lines into a history: pairs invocations with completions, and uses event order to break ties
+//! between equal times.
 
 use super::{Chunk, Item, NO_CLIENT};
 use crate::Value;
@@ -7,7 +8,7 @@ use crate::format::read::{Order, Plain, ReadError};
 use crate::history::value::FastMap;
 use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome, TIME_MIN, Time};
 
-/// Which fields a closing line carried; the others are those of its opening line.
+/// The fields present on a completion line. The others are taken from the invocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Given {
     pub(super) key: bool,
@@ -20,14 +21,14 @@ pub(crate) struct Given {
     pub(super) error: bool,
 }
 
-/// Joins the lines of chunks to a history.
+/// Builds a history from the lines of successive chunks.
 pub(super) struct Joining {
     history: History,
     order: Order,
     opened: FastMap<ClientId, OperationId>,
-    /// The events, a call and whether it returned, in the order of the record.
+    /// Events in file order: the operation, and whether the event is its return.
     events: Vec<(OperationId, bool)>,
-    /// Lines that tell both ends of a call.
+    /// Number of lines that hold a complete operation.
     wholes: u64,
     own_clients: u64,
     comments: u64,
@@ -60,7 +61,7 @@ impl Joining {
             match item {
                 Item::Clock(clock) => {
                     if self.clock.is_some_and(|before| before != clock) && !self.history.is_empty() {
-                        return Err(ReadError::at(first_line + 1, "the clock changes within the file"));
+                        return Err(ReadError::at(first_line + 1, "the clock unit changes within the file"));
                     }
                     self.clock = Some(clock);
                     self.history.set_clock(clock);
@@ -107,7 +108,7 @@ impl Joining {
         self.events.push((id, false));
         if self.opened.insert(client, id).is_some() {
             let name = self.history.client_name(client);
-            return Err(ReadError::at(line, format!("client {name} already has an operation open")));
+            return Err(ReadError::at(line, format!("client {name} already has an open operation")));
         }
         Ok(())
     }
@@ -122,7 +123,7 @@ impl Joining {
     ) -> Result<(), ReadError> {
         let Some(id) = self.opened.remove(&client) else {
             let name = self.history.client_name(client);
-            return Err(ReadError::at(line, format!("client {name} has no operation open")));
+            return Err(ReadError::at(line, format!("client {name} has no open operation to complete")));
         };
         if let Some(key) = key {
             let open = self.history.operation(id).key;
@@ -130,7 +131,10 @@ impl Joining {
                 self.history.operations_mut()[id as usize].key = key;
             } else if open != key {
                 let (ended, began) = (self.history.key_name(key), self.history.key_name(open));
-                return Err(ReadError::at(line, format!("the call ends on key {ended}, but began on key {began}")));
+                return Err(ReadError::at(
+                    line,
+                    format!("the operation completes on key {ended} but was invoked on key {began}"),
+                ));
             }
         }
         if closing.ret != NEVER {
@@ -152,10 +156,10 @@ impl Joining {
         room.take(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
         let mut notes = Vec::new();
         if self.own_clients > 0 {
-            notes.push(format!("{} operations name no client: each is its own", self.own_clients));
+            notes.push(format!("{} operations have no client: each is treated as a separate client", self.own_clients));
         }
         if self.comments > 0 {
-            notes.push(format!("{} lines of comment or padding passed over", self.comments));
+            notes.push(format!("{} comment or padding lines skipped", self.comments));
         }
         if self.order == Order::Events {
             keep_order(&mut self.history, &self.events, self.wholes, &mut notes)?;
@@ -164,7 +168,7 @@ impl Joining {
     }
 }
 
-/// Makes the times of events follow their order, if they do not yet.
+/// Adjusts event times, if necessary, so that they strictly increase in file order.
 fn keep_order(
     history: &mut History,
     events: &[(OperationId, bool)],
@@ -175,7 +179,7 @@ fn keep_order(
         let operation = history.operation(id);
         if is_return { operation.ret } else { operation.invoke }
     };
-    // A call whose end is not known has no time of it any more.
+    // An operation with an unknown outcome no longer has a return time.
     let told = |event: &(OperationId, bool)| time(history, *event) != NEVER;
     let told: Vec<(OperationId, bool)> = events.iter().copied().filter(told).collect();
     let times = || told.iter().map(|event| time(history, *event));
@@ -183,7 +187,10 @@ fn keep_order(
         return Ok(());
     }
     if wholes > 0 {
-        notes.push("some lines tell both ends of a call and some one: what has one time is concurrent".to_string());
+        notes.push(
+            "the file mixes one-line and two-line operations: events with equal times are treated as concurrent"
+                .to_string(),
+        );
         return match told.iter().find(|(id, is_return)| {
             *is_return && {
                 let operation = history.operation(*id);
@@ -210,11 +217,12 @@ fn keep_order(
     }
     if back > 0 {
         notes.push(format!(
-            "{back} times go back against the order of the events, by at most {} (of the call on line {line}); the order of the events counts (--order times: the times)",
+            "{back} event times are out of order, by at most {} (operation on line {line}); using the event order \
+             (pass --order times to use the times)",
             history.clock().show(by_most)
         ));
     }
-    // Finer ticks leave room between two of the clock, so that what is shown stays true.
+    // Switch to nanoseconds to fit events between two clock ticks, so that displayed times stay accurate.
     let to_ns = history.clock().tick_ns();
     let fits = |time: Time| time.checked_mul(to_ns).is_some_and(|time| (TIME_MIN..NEVER).contains(&time));
     let factor = if history.clock() != Clock::Ticks && times().all(fits) { to_ns } else { 1 };
@@ -223,7 +231,10 @@ fn keep_order(
     for event in &told {
         let next = (time(history, *event) * factor).max(last + 1);
         if next >= NEVER - 1 {
-            return Err(ReadError::at(u64::from(history.operation(event.0).line), "no time is left behind this event"));
+            return Err(ReadError::at(
+                u64::from(history.operation(event.0).line),
+                "the time of this event is too large to order it",
+            ));
         }
         last = next;
         apart.push(next);
@@ -242,11 +253,11 @@ fn keep_order(
     Ok(())
 }
 
-/// Ends an open operation with what its closing line says. Where the order of lines counts, an end may carry an earlier
-/// time than its begin.
+/// Completes an open operation from its completion line. If line order is authoritative (`ordered`), the return time
+/// may be earlier than the invocation time.
 pub(crate) fn close(open: &mut Operation, closing: Operation, given: Given, ordered: bool) -> Result<(), String> {
     if closing.ret < open.invoke && !ordered {
-        return Err(format!("an operation ends at {} but was invoked at {}", closing.ret, open.invoke));
+        return Err(format!("the operation returns at time {} but was invoked at time {}", closing.ret, open.invoke));
     }
     open.outcome = closing.outcome;
     open.ret = if closing.outcome == Outcome::Unknown { NEVER } else { closing.ret };
@@ -266,24 +277,24 @@ pub(crate) fn close(open: &mut Operation, closing: Operation, given: Given, orde
     if given.expected && open.expected() == &Value::Any {
         open.set_expected(closing.expected().clone());
     }
-    // A read learns its value at the end; a write named it at the start, or left it to the answer.
+    // A read gets its value at completion. A write gives it at invocation, or leaves it to the completion.
     if given.value && (open.kind.learns_its_value() || open.value == Value::Any) {
         open.value = closing.value;
     } else if open.kind == Kind::Read && closing.outcome == Outcome::Ok && !given.value {
-        return Err("a read ended ok without a value".to_string());
+        return Err("the read completed ok without a value".to_string());
     }
     settle(open)
 }
 
-/// What a call and its answer left open must not matter.
+/// Resolves values that neither the invocation nor the completion supplied. Fails if the verdict could depend on one.
 fn settle(operation: &mut Operation) -> Result<(), String> {
     let no_value = !operation.kind.needs_no_value() && operation.value == Value::Any;
     let no_expected = operation.kind == Kind::Cas && operation.expected() == &Value::Any;
     match operation.outcome {
         Outcome::Fail if no_expected => operation.set_error(Some("the old value is not known")),
-        Outcome::Ok | Outcome::Unknown if no_value => return Err("the value written is missing".to_string()),
-        Outcome::Ok if no_expected => return Err("\"from\" of a cas is missing".to_string()),
-        // Whatever it expected, it wrote this or nothing.
+        Outcome::Ok | Outcome::Unknown if no_value => return Err("the written value is missing".to_string()),
+        Outcome::Ok if no_expected => return Err("\"from\" (the expected value) of the cas is missing".to_string()),
+        // Whatever the expected value was, the operation either wrote this value or had no effect.
         Outcome::Unknown if no_expected => {
             operation.kind = Kind::Write;
             operation.set_expected(Value::Absent);

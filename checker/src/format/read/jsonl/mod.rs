@@ -1,4 +1,4 @@
-//! Our own form: one JSON object a line.
+//! Parser for Quorate's native history format: one JSON object per line.
 //!
 //! ```json
 //! {"quorate_history":1,"model":"kv","clock":"us"}
@@ -7,16 +7,17 @@
 //! {"p":"c3","f":"get","k":"reg/k3","inv":1660000}
 //! {"p":"c3","ret":1670000,"r":"ok","v":"v8"}
 //! ```
-//! A line with `inv` and one of `ret` and `r` is a whole operation; with `inv` alone it opens one, with no `inv` it
-//! ends the one its client has open. `"ret":null` or an operation never ended is unknown, and so is `"r":"info"`. A
-//! failed compare-and-set may say what it saw (`"seen"`). What the call leaves open (`v`, `from`, `k`) its end may tell.
-//! Unknown fields are ignored; a line of another kind is an error unless its first field starts with `x-` and it tells
-//! nothing of a call.
 //!
-//! Where a call has two lines, the order of the lines is the record and breaks the ties of times; where one line tells
-//! both ends, what has one time is concurrent.
+//! A line with `inv` and either `ret` or `r` is a complete operation. A line with only `inv` is an invocation, and a
+//! line without `inv` completes its client's open operation. The outcome is unknown if the operation has `"ret":null`
+//! or `"r":"info"`, or never completes. A failed compare-and-set may report the value it observed (`"seen"`). The
+//! completion may supply fields that the invocation omits (`v`, `from`, `k`). Unknown fields are ignored. Any other
+//! kind of line is an error, unless its first field starts with `x-` and it has no operation fields.
 //!
-//! Large inputs are cut at line ends and scanned on several threads.
+//! When operations take two lines, line order is the event order and breaks ties between equal times. When one line
+//! holds a complete operation, events with equal times are concurrent.
+//!
+//! Large inputs are split at line boundaries and parsed in parallel.
 
 mod chunks;
 mod joining;
@@ -36,10 +37,10 @@ use crate::history::{
     ClientId, Clock, FailedCas, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, Outcome, TIME_MIN, Time,
 };
 
-/// A little less than a line of ours usually has; what is reserved and not used costs nothing.
+/// Slightly less than a typical line length, used to preallocate. Unused capacity costs nothing.
 const LINE_BYTES_USUAL: usize = 48;
 
-/// One line, with the names of its chunk.
+/// A parsed line. Its client and key ids are local to its chunk.
 pub(crate) enum Item {
     Whole(Operation),
     Invoke(Operation),
@@ -48,22 +49,22 @@ pub(crate) enum Item {
     Meaning(Meaning),
 }
 
-/// The client of a line that names none: it is its own.
+/// Placeholder for a line without a client. Each such operation gets a client of its own.
 const NO_CLIENT: ClientId = ClientId(u32::MAX);
 
-/// The lines of one chunk.
+/// The parsed lines of one chunk.
 #[derive(Default)]
 pub(crate) struct Chunk {
     pub(crate) items: Vec<Item>,
     pub(crate) clients: Names,
     pub(crate) keys: Names,
     lines: u64,
-    /// Lines of comment, which hold nothing.
+    /// Number of comment or padding lines skipped.
     comments: u64,
     failed: Option<(u64, String)>,
 }
 
-/// Reads everything, a line an object.
+/// Reads a history with one object per line.
 pub(crate) fn read(input: impl Read, order: Order, room: &mut Room) -> Result<Plain, ReadError> {
     let mut joining = Joining::new(order);
     let in_work = room.in_work(CHUNK_ROOM);
@@ -78,7 +79,7 @@ pub(crate) fn read(input: impl Read, order: Order, room: &mut Room) -> Result<Pl
     }
 }
 
-/// Reads everything, however the objects are laid out.
+/// Reads a history from JSON objects in any layout.
 pub(crate) fn read_objects(bytes: &[u8], order: Order, room: &mut Room) -> Result<Plain, ReadError> {
     let mut objects = Objects::new(bytes);
     let mut chunk = Chunk::default();
@@ -101,7 +102,7 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
     let mut rest = text;
     while !rest.is_empty() {
         chunk.lines += 1;
-        let line_bytes = rest.skip_until(b'\n').expect("memory can be read");
+        let line_bytes = rest.skip_until(b'\n').expect("reading from a slice cannot fail");
         let line = text[..line_bytes].trim_ascii_end();
         text = rest;
         if line.is_empty() {
@@ -120,8 +121,8 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
     }
 }
 
-/// Does a line that is no object hold nothing either? Comments, marks of byte order, brackets of a list around all, what
-/// file systems leave behind.
+/// Returns whether a line that failed to parse can be skipped: a comment, a byte order mark, or padding left by a file
+/// system.
 #[cold]
 fn is_no_line(line: &[u8]) -> bool {
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
@@ -144,12 +145,12 @@ struct Fields {
     level: Level,
     is_final: bool,
     error: Option<Value>,
-    /// What only the first line of a file tells.
+    /// Fields that are only valid in the header line.
     header: Option<Box<Header>>,
-    /// Is the first field one of somebody else's?
+    /// Whether the first field is an extension field (`x-` prefix).
     foreign: bool,
     fields: u32,
-    /// One bit for each field that stood there: what is told twice is told in two ways, and one would be lost.
+    /// One bit per field seen so far. Duplicate fields are rejected, because one of the values would be lost.
     told: u32,
 }
 
@@ -157,7 +158,7 @@ struct Fields {
 struct Header {
     clock: Option<Clock>,
     meaning: Meaning,
-    /// Does it say that it is one? Elsewhere such fields mean nothing.
+    /// Whether the line has `quorate_history`. On other lines, header fields are ignored.
     is_first: bool,
 }
 
@@ -177,7 +178,7 @@ impl Fields {
 
 #[cold]
 fn told_twice(name: &[u8]) -> String {
-    format!("{:?} is told twice", String::from_utf8_lossy(name))
+    format!("duplicate field {:?}", String::from_utf8_lossy(name))
 }
 
 fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item>, String> {
@@ -195,7 +196,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let kind = match fields.kind {
         Some(kind) => kind,
         None if closing => Kind::Read,
-        None => return Err("\"f\" (what was called) is missing".to_string()),
+        None => return Err("\"f\" (the operation type) is missing".to_string()),
     };
     let whole = fields.ret.is_some() || fields.outcome.is_some();
     let client = match fields.client {
@@ -215,7 +216,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     };
     let key = match fields.key {
         Some(key) => key,
-        // A closing line needs no key: it is that of its opening line.
+        // A completion needs no key: it inherits the key of its invocation.
         None if closing => 0,
         None => chunk.keys.number(""),
     };
@@ -226,20 +227,20 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         None => Outcome::Unknown,
     };
     if ret == NEVER && outcome == Outcome::Ok && whole {
-        return Err("an operation is ok but has no \"ret\"".to_string());
+        return Err("the operation is ok but has no \"ret\" (return time)".to_string());
     }
     if kind == Kind::Read && outcome == Outcome::Ok && fields.value.is_none() && whole && !closing {
-        return Err("a read is ok but has no \"v\"".to_string());
+        return Err("the read is ok but has no \"v\" (value)".to_string());
     }
     if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && whole && !closing {
-        return Err("the value written is missing".to_string());
+        return Err("the written value is missing".to_string());
     }
     let invoke = fields.invoke.unwrap_or(TIME_MIN);
     if invoke > ret || invoke < TIME_MIN {
-        return Err(format!("an operation returns at {ret} but was invoked at {invoke}"));
+        return Err(format!("the operation returns at time {ret} but was invoked at time {invoke}"));
     }
     let opens = !whole && !closing;
-    // What the answer may still tell.
+    // The completion may still supply the value.
     let left_open = if opens && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
     let mut operation = Operation::new(client, KeyId(key), kind, fields.value.unwrap_or(left_open), invoke, ret);
     operation.line = chunk.lines as u32;
@@ -255,7 +256,9 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     match fields.expected {
         Some(expected) => operation.set_expected(expected),
         None if kind == Kind::Cas && opens => operation.set_expected(Value::Any),
-        None if kind == Kind::Cas && !closing => return Err("\"from\" of a cas is missing".to_string()),
+        None if kind == Kind::Cas && !closing => {
+            return Err("\"from\" (the expected value) of the cas is missing".to_string());
+        }
         None => {}
     }
     if fields.seen.is_some() {
@@ -272,11 +275,11 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     }))
 }
 
-/// The first line of a file.
+/// Handles the header line of a file.
 #[cold]
 fn begin(header: Header, is_event: bool, chunk: &mut Chunk) -> Result<Option<Item>, String> {
     if is_event {
-        return Err("a line that begins a history holds an operation".to_string());
+        return Err("the header line must not contain an operation".to_string());
     }
     if header.meaning != Meaning::default() {
         chunk.items.push(Item::Meaning(header.meaning));
@@ -299,8 +302,10 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
             fields.tells(2, name)?;
             let called = scanner.string()?;
             fields.delete = matches!(&*called, b"del" | b"delete");
-            fields.kind =
-                Some(Kind::from_name(&called).ok_or_else(|| format!("unknown \"f\": {}", called.escape_ascii()))?);
+            fields.kind = Some(
+                Kind::from_name(&called)
+                    .ok_or_else(|| format!("unknown \"f\" (operation type): {}", called.escape_ascii()))?,
+            );
         }
         b"v" | b"to" | b"value" => {
             fields.tells(3, name)?;
@@ -332,7 +337,9 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
                 b"ok" => Outcome::Ok,
                 b"fail" => Outcome::Fail,
                 b"info" => Outcome::Unknown,
-                other => return Err(format!("unknown \"r\": {}", other.escape_ascii())),
+                other => {
+                    return Err(format!("unknown \"r\" (result): {}; expected ok, fail or info", other.escape_ascii()));
+                }
             });
         }
         b"level" => {
@@ -354,7 +361,7 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
             fields.header().is_first = true;
             match scanner.integer()? {
                 1 => {}
-                version => return Err(format!("history version {version} is not known here")),
+                version => return Err(format!("unsupported history format version {version}; expected 1")),
             }
         }
         b"clock" => {
@@ -368,7 +375,9 @@ fn field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chunk: &mu
             fields.header().meaning.failed_cas = match &*scanner.string()? {
                 b"never" => FailedCas::Never,
                 b"mismatch" => FailedCas::Mismatch,
-                other => return Err(format!("unknown failed_cas: {}", other.escape_ascii())),
+                other => {
+                    return Err(format!("unknown failed_cas: {}; expected never or mismatch", other.escape_ascii()));
+                }
             };
         }
         b"init" => {
@@ -388,7 +397,7 @@ fn time(scanner: &mut Scanner<'_>) -> Result<Time, String> {
     if (TIME_MIN..NEVER).contains(&time) { Ok(time) } else { Err(format!("time {time} is out of range")) }
 }
 
-/// A client or key: text, or a number.
+/// Parses and interns a client or key name, which is a string or a number.
 fn name_of(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> {
     if scanner.is_string() {
         let name = scanner.string()?;
@@ -397,7 +406,7 @@ fn name_of(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> 
         }
         return match std::str::from_utf8(&name) {
             Ok(name) => Ok(names.number(name)),
-            Err(_) => Err("a client or key is not UTF-8".to_string()),
+            Err(_) => Err("a client or key name is not valid UTF-8".to_string()),
         };
     }
     match scanner.value()? {
@@ -405,7 +414,7 @@ fn name_of(scanner: &mut Scanner<'_>, names: &mut Names) -> Result<u32, String> 
         value => match value.as_bytes().map(|bytes| std::str::from_utf8(bytes)) {
             Some(Ok(text)) => Ok(names.number(text)),
             Some(Err(_)) => Ok(names.number(&value.to_string())),
-            None => Err("a client or key is a text or a number".to_string()),
+            None => Err("a client or key name must be a string or a number".to_string()),
         },
     }
 }

@@ -7,8 +7,8 @@ use crate::{FailedCas, History, Kind, ModelKind, Operation, Value};
 fn a_compacted_trail_keeps_the_orders_that_are_alive_and_nothing_else() {
     let mut trail = Trail::default();
     let mut leaves = [NO_TRAIL; 4];
-    // Three orders that part after ten steps and grow by turns, and one that has not begun; every other step is
-    // dead at once.
+    // Three orders that diverge after ten steps and grow in turn, plus one empty order. Every second step is dead
+    // immediately.
     for step in 0..300u32 {
         let at = if step < 10 { 0 } else { step as usize % 3 };
         leaves[at] = trail.push(Taken { parent: leaves[at], call: step, event: step });
@@ -38,7 +38,7 @@ fn counts_compare_kind_by_kind() {
     let mut counts = Counts::new(2);
     let one_none = counts.plus_one(0, 0);
     let (two_none, one_one) = (counts.plus_one(one_none, 0), counts.plus_one(one_none, 1));
-    assert_eq!(counts.plus_one(one_none, 1), one_one, "interned");
+    assert_eq!(counts.plus_one(one_none, 1), one_one, "equal vectors get the same id");
     for (a, b, at_most) in [
         (0, 0, true),
         (0, one_none, true),
@@ -50,7 +50,7 @@ fn counts_compare_kind_by_kind() {
     ] {
         assert_eq!(counts.at_most(a, b), at_most, "{a} {b}");
     }
-    // Four vectors of two counts of four bytes, each twice, with two pointers, two lengths and a table entry.
+    // Four vectors of two 4-byte counts, each stored twice, with two pointers, two lengths and a table entry.
     assert_eq!(counts.bytes(), 4 * (2 * 8 + 64));
 }
 
@@ -60,7 +60,8 @@ fn all_that_is_held_counts_as_memory() {
     let (client, key) = (history.client("c"), history.key("k"));
     history.push(Operation::new(client, key, Kind::Write, Value::Int(1), 0, 1));
     let rules = Rules { init: Value::Absent, failed_cas: FailedCas::Mismatch, eventual_too: false };
-    let (model, calls) = model::compile(&history, &[0], &rules, ModelKind::Register).expect("a register");
+    let (model, calls) =
+        model::compile(&history, &[0], &rules, ModelKind::Register).expect("the history is a valid register history");
     let AnyModel::Register(model) = model else { unreachable!() };
     let budget = |bytes| crate::Budget { states: 10, bytes, time: None };
     let stop = AtomicBool::new(false);

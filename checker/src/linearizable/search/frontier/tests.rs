@@ -13,11 +13,12 @@ fn of_equal_states_only_those_are_kept_that_hide_what_no_other_hides() {
         failed_cas: crate::FailedCas::Never,
         eventual_too: false,
     };
-    let (model, calls) = counter::compile(&crate::History::new(), &[], &rules).expect("no call, no stranger");
+    let (model, calls) =
+        counter::compile(&crate::History::new(), &[], &rules).expect("an empty history has no unsupported call");
     let explorer = Explorer::<_, 1>::new(&calls, Window::new(&calls), model, &clock, &never);
     let kept = |hidden: &[u64]| -> Vec<u64> {
         let of = |(state, hidden): (u32, u64)| Configuration { state, used: 0, taken: [0], hidden: [hidden], trail: 0 };
-        // Another state is not compared.
+        // A configuration with a different state is never dominated by these.
         let all = hidden.iter().map(|hidden| (1, *hidden)).chain([(2, 0)]);
         let kept = undominated(&explorer, all.map(of).collect()).expect("few");
         let mut kept: Vec<u64> = kept.iter().map(|one| one.hidden[0]).collect();

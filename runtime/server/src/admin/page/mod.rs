@@ -1,8 +1,8 @@
-//! `/ui/`: how the cluster fares, as one page that needs nothing from elsewhere.
+//! `/ui/`: a self-contained cluster status page.
 //!
-//! It arrives as plain tables, made here from the report that `/v1/status` gives: that is all there is without script.
-//! The script asks for that report each second and shows it better. Both put texts in as texts: whatever a cluster, a
-//! keyspace or a line of the log is called, it is never markup; and the page's policy lets no other script run.
+//! The server renders the `/v1/status` report as plain tables, which is all that shows without JavaScript. The script
+//! polls the same report every second and renders a richer view. Both insert strings as text, so a cluster name,
+//! keyspace or log line is never interpreted as markup. The content security policy allows no other script to run.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -16,11 +16,15 @@ const FRAME: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// The page for a report.
+/// Renders the status page for a report.
 pub(super) fn page(report: &Value) -> Response {
-    // Only what bears this number may run; the next page has another.
+    // Only scripts and styles with this nonce may run. Each response gets a new one.
     let Ok(nonce) = getrandom::u64() else {
-        return (axum::http::StatusCode::INTERNAL_SERVER_ERROR, "the system gives no random numbers\n").into_response();
+        return (
+            axum::http::StatusCode::INTERNAL_SERVER_ERROR,
+            "cannot get random numbers from the operating system\n",
+        )
+            .into_response();
     };
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce:x}'; style-src 'nonce-{nonce:x}'; connect-src 'self'; img-src data:; \
@@ -39,9 +43,9 @@ pub(super) fn page(report: &Value) -> Response {
 fn html(report: &Value, nonce: u64) -> String {
     let mut text = String::new();
     let mut rest = FRAME;
-    // From left to right, so that nothing that is put in is taken for a place again.
+    // Substitute in a single left-to-right pass, so that inserted text is never taken for a placeholder.
     while let Some((before, after)) = rest.split_once("{{") {
-        let (place, after) = after.split_once("}}").expect("every place of the frame is closed");
+        let (place, after) = after.split_once("}}").expect("every placeholder in the template is closed");
         text += before;
         match place {
             "nonce" => write!(text, "{nonce:x}").expect(STRING),
@@ -49,16 +53,16 @@ fn html(report: &Value, nonce: u64) -> String {
             "script" => text += SCRIPT,
             "title" => put(&mut text, report["summary"].as_str().unwrap_or_default()),
             "plain" => plain(&mut text, report),
-            other => unreachable!("the frame has no place called {other}"),
+            other => unreachable!("unknown template placeholder {other}"),
         }
         rest = after;
     }
     text + rest
 }
 
-const STRING: &str = "a String takes all that is written to it";
+const STRING: &str = "writing to a String cannot fail";
 
-/// The report as tables: the members, then everything else that it holds.
+/// Renders the report as tables: first the members, then all other fields.
 fn plain(text: &mut String, report: &Value) {
     text.push_str("<h1>");
     put(text, &report["verdict"].as_str().unwrap_or_default().to_uppercase());
@@ -74,7 +78,7 @@ fn plain(text: &mut String, report: &Value) {
     }
     section(text, "members", &members);
     if let Value::Object(own) = &mut own {
-        // Sixty figures in a row are nothing to read.
+        // Rows of sixty numbers are not readable in a table.
         own.remove("minute");
     }
     section(text, "this node", &own);
@@ -92,10 +96,11 @@ fn section(text: &mut String, name: &str, value: &Value) {
     text.push('\n');
 }
 
-/// What one looks for first in a row; the other columns follow by their names.
+/// Columns that come first, in this order. The others follow, sorted by name.
 const FIRST_COLUMNS: [&str; 8] = ["name", "state", "for_us", "prefix", "mode", "time", "level", "event"];
 
-/// Any value: a list of objects as a table with a column for each of their keys, an object as a table of two columns.
+/// Renders any JSON value. An array of objects becomes a table with one column per key; an object becomes a two-column
+/// table.
 fn show_value(text: &mut String, name: &str, value: &Value) {
     match value {
         Value::Array(rows) if rows.iter().any(Value::is_object) => {
@@ -146,13 +151,13 @@ fn cell(text: &mut String, tag: &str, content: impl FnOnce(&mut String)) {
     write!(text, "</{tag}>").expect(STRING);
 }
 
-/// `disk_free_bytes` as `disk free`: units stand with the figures.
+/// Turns a field name into a heading, such as `disk_free_bytes` into `disk free`. The unit is shown with the value.
 fn heading(name: &str) -> String {
     let name = name.strip_suffix("_us").or_else(|| name.strip_suffix("_bytes")).unwrap_or(name);
     name.replace('_', " ")
 }
 
-/// A number with the unit that its name ends with.
+/// Formats a number in the unit given by the suffix of its field name.
 fn figure(name: &str, value: &Value) -> String {
     match value.as_u64() {
         Some(micros) if name.ends_with("_us") => show(Duration::from_micros(micros)),
@@ -183,7 +188,7 @@ mod tests {
         assert!(!html.contains("<img"), "{html}");
         assert_eq!(html.matches("&lt;img src=x onerror=alert(1)&gt;{{script}}").count(), 6, "{html}");
         assert!(html.contains("<td>1.50 ms</td>") && html.contains("<th>disk free</th><td>3.0 GiB</td>"), "{html}");
-        assert_eq!(html.matches("nonce=\"abc\"").count(), 2, "style and script");
+        assert_eq!(html.matches("nonce=\"abc\"").count(), 2, "the style and the script each carry the nonce");
     }
 
     #[test]
@@ -192,7 +197,7 @@ mod tests {
             let outside =
                 ["https:", "//cdn", "@import", "innerHTML", "outerHTML", "insertAdjacent", "document.write", "eval("];
             for word in outside {
-                assert!(!text.contains(word), "{name} has {word}");
+                assert!(!text.contains(word), "{name} contains {word}");
             }
         }
         assert!(STYLE.len() + SCRIPT.len() < 40_000);

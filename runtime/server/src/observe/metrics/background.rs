@@ -1,4 +1,4 @@
-//! What goes on beside the requests: gossip, hints, comparisons and moves.
+//! Metrics for background work: gossip, hinted handoff, anti-entropy and partition moves.
 
 use super::labels::{DirectionLabel, GossipLabels, PeerLabel, ReasonLabel, ResultLabel, ToLabel};
 use super::{Direction, DropReason, MerkleResult, Metrics, PeerChange};
@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use quorate_core::io::message::MembershipKind;
 
 impl Metrics {
-    /// The messages of one kind by which members find out who is there.
+    /// Returns the counter of failure detector (SWIM) messages of one kind and direction.
     pub fn gossip_messages(&self, kind: MembershipKind, direction: Direction) -> Counter {
         let kind = match kind {
             MembershipKind::Ping => "ping",
@@ -17,32 +17,32 @@ impl Metrics {
         self.gossip_messages.get_or_create(&GossipLabels { kind, dir: direction.label() }).clone()
     }
 
-    /// The times that this has become of a member.
+    /// Returns the counter of member transitions to the state `to`.
     pub fn peer_changes(&self, to: PeerChange) -> Counter {
         self.peer_changes.get_or_create(&ToLabel { to: to.label() }).clone()
     }
 
-    /// Notes what gossip says of a member: 0 that it is there, 1 that it is suspected, 2 that it is down.
+    /// Sets a member's state according to gossip: 0 for up, 1 for suspected, 2 for down.
     pub fn set_suspicion(&self, peer: String, degree: i64) {
         self.peer_suspicion.get_or_create(&PeerLabel { peer }).set(degree);
     }
 
-    /// The partitions of which a member has missed more than is noted by key.
+    /// Returns the counter of partitions for which a member exceeded the hint limits.
     pub fn hints_dropped(&self, reason: DropReason) -> Counter {
         self.hints_dropped.get_or_create(&ReasonLabel { reason: reason.label() }).clone()
     }
 
-    /// The comparisons of copies that ended so.
+    /// Returns the counter of anti-entropy comparisons with this result.
     pub fn merkle_exchanges(&self, result: MerkleResult) -> Counter {
         self.merkle_exchanges.get_or_create(&ResultLabel { result: result.label() }).clone()
     }
 
-    /// The bytes of keys and values for copies that are not whole yet.
+    /// Returns the counter of key and value bytes streamed to replicas that are not in sync yet.
     pub fn rebalance_bytes(&self, direction: Direction) -> Counter {
         self.rebalance_bytes.get_or_create(&DirectionLabel { dir: direction.label() }).clone()
     }
 
-    /// Makes every series of these counters, at 0.
+    /// Creates every series of these counters with the value 0.
     pub(super) fn zero_upkeep(&self) {
         for &direction in Direction::ALL {
             self.rebalance_bytes(direction);

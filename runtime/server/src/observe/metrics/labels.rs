@@ -1,4 +1,4 @@
-//! The words of labels: enums where the code counts by them, and the sets that series carry.
+//! Metric labels: enums for the label values, and the label sets of each series.
 
 use prometheus_client::encoding::EncodeLabelSet;
 
@@ -8,9 +8,9 @@ macro_rules! labelled {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum $name { $($(#[$variant_doc])* $variant),+ }
         impl $name {
-            /// Every one, in the order of the table.
+            /// All variants, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
-            /// The word of the label.
+            /// Returns the label value.
             pub fn label(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
             }
@@ -19,137 +19,137 @@ macro_rules! labelled {
 }
 
 labelled! {
-    /// What a request did.
+    /// The operation of a client request.
     Op {
-        /// Read a key.
+        /// A read.
         Get = "get",
-        /// Wrote a key.
+        /// A write.
         Put = "put",
-        /// Deleted a key.
+        /// A delete.
         Del = "del",
     }
 }
 labelled! {
-    /// At which level a request was asked for.
+    /// The consistency level of a client request.
     Level {
-        /// What the keyspace says.
+        /// The keyspace's default.
         Keyspace = "keyspace",
-        /// One home.
+        /// One replica.
         One = "one",
-        /// Two homes.
+        /// Two replicas.
         Two = "two",
-        /// A majority.
+        /// A majority of the replicas.
         Quorum = "quorum",
-        /// Every home.
+        /// All replicas.
         All = "all",
-        /// A number of homes.
+        /// An explicit number of replicas.
         Homes = "homes",
-        /// One home in the node's region.
+        /// One replica in this node's region.
         LocalOne = "local_one",
-        /// A majority in the node's region.
+        /// A majority of the replicas in this node's region.
         LocalQuorum = "local_quorum",
-        /// A majority in each region.
+        /// A majority of the replicas in each region.
         EachQuorum = "each_quorum",
-        /// Asserted to be linearizable.
+        /// The client required linearizability.
         Linearizable = "linearizable",
     }
 }
 labelled! {
-    /// How a request ended.
+    /// The outcome of a client request.
     RequestResult {
-        /// As asked.
+        /// Succeeded.
         Ok = "ok",
-        /// There was nothing.
+        /// The key was not found.
         Miss = "miss",
-        /// Refused, or impossible now; nothing happened.
+        /// Rejected or currently impossible; it had no effect.
         Error = "error",
-        /// The time ran out, and nothing happened.
+        /// Timed out; it had no effect.
         Timeout = "timeout",
-        /// It may have happened.
+        /// It may or may not have taken effect.
         Indeterminate = "indeterminate",
-        /// Too much was going on.
+        /// Rejected because the node was overloaded.
         Shed = "shed",
     }
 }
 labelled! {
-    /// What a home was asked for a client of another node.
+    /// The kind of request that a coordinator sends to a replica.
     HomeOp {
-        /// What it holds.
+        /// A read of the replica's record.
         Query = "query",
-        /// To store something.
+        /// A write.
         Store = "store",
     }
 }
 labelled! {
-    /// How that ended.
+    /// The outcome of a request to a replica.
     HomeResult {
-        /// It did so.
+        /// The replica executed it.
         Ok = "ok",
-        /// It said no.
+        /// The replica refused it.
         Refused = "refused",
-        /// Its answer did not come before the coordinator went on.
+        /// No reply arrived before the coordinator moved on.
         Late = "late",
     }
 }
 labelled! {
-    /// What a node is to its cluster.
+    /// A node's state within its cluster.
     NodeState {
-        /// It has not been accepted by all peers yet.
+        /// Not yet accepted by all peers.
         Starting = "starting",
-        /// It counts.
+        /// Serves requests and counts toward quorums.
         Ready = "ready",
-        /// It stays out.
+        /// Fenced or awaiting admission: serves no requests.
         Blank = "blank",
-        /// It takes no new work and will end.
+        /// Shutting down: accepts no new work.
         Draining = "draining",
     }
 }
 labelled! {
-    /// Why nothing moved.
+    /// The cause of a stall.
     StallCause {
-        /// A sync of the log took long.
+        /// A WAL sync was slow.
         Disk = "disk",
-        /// The node's thread stood still.
+        /// The node's thread did not run.
         Thread = "thread",
     }
 }
 labelled! {
-    /// Which way a message went.
+    /// The direction of a message.
     Direction {
-        /// To this node.
+        /// Received by this node.
         In = "in",
-        /// From it.
+        /// Sent by this node.
         Out = "out",
     }
 }
 labelled! {
-    /// What has become of a member, by gossip or by a change of the cluster.
+    /// A member's new state, according to gossip or a configuration change.
     PeerChange {
-        /// It is there again.
+        /// Reachable again.
         Up = "up",
-        /// It does not answer, and may still speak up.
+        /// Not responding; it can still refute the suspicion.
         Suspect = "suspect",
-        /// It has not.
+        /// Declared down, because it did not refute the suspicion.
         Down = "down",
-        /// It is no member any more.
+        /// No longer a member.
         Left = "left",
     }
 }
 labelled! {
-    /// Why hints are not kept key by key.
+    /// The reason why per-key hints were dropped.
     DropReason {
-        /// Their home has been away for too long.
+        /// The target replica has been unreachable for too long.
         Age = "age",
-        /// There is no room.
+        /// The hint quota is exhausted.
         Bytes = "bytes",
     }
 }
 labelled! {
-    /// What two homes found when they compared their copies.
+    /// The result of an anti-entropy comparison between two replicas.
     MerkleResult {
-        /// All that both keep is the same.
+        /// All partitions that they share are equal.
         Equal = "equal",
-        /// The keys of a partition are not.
+        /// The keys of a partition differ.
         Diff = "diff",
     }
 }

@@ -1,4 +1,4 @@
-//! The other members, and how the cluster fares: written whenever something changes, read by every door.
+//! Member and cluster health metrics, updated on every change and read by all endpoints.
 
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
 use super::{Metrics, NodeState};
@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::time::Instant;
 
 impl Metrics {
-    /// Notes how many members can be reached, this node included, and how many cannot.
+    /// Sets the number of reachable members, including this node, and of unreachable ones.
     pub fn set_members(&self, up: usize, down: usize) {
         self.members.get_or_create(&StateLabel { state: "up" }).set(up as i64);
         self.members.get_or_create(&StateLabel { state: "down" }).set(down as i64);
@@ -22,7 +22,7 @@ impl Metrics {
         self.failures_tolerated.set(failures_tolerated as i64);
     }
 
-    /// Notes how the cluster fares.
+    /// Updates the cluster health and the per-peer metrics.
     pub fn set_health(&self, mut health: Health) {
         self.set_partitions(health.partitions);
         for member in &health.members {
@@ -35,31 +35,32 @@ impl Metrics {
         *last = health;
     }
 
-    /// How the cluster fares, as last noted.
+    /// Returns the most recently recorded cluster health.
     pub fn health(&self) -> Health {
         let health = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Health { disk: self.troubles.now(), clock: self.clock_doubt(), ..health }
     }
 
-    /// What to know first, said by the node of that name. One that counts for nothing says only why: it knows little of the others.
+    /// Returns the verdict and a one-line summary for the node named `name`. A node that is not serving reports only
+    /// the reason, because it knows little about the others.
     pub fn summary(&self, name: &str, health: &Health) -> (Verdict, String) {
         match self.node_state() {
             NodeState::Starting if !health.awaited.is_empty() => {
                 let awaited = health.awaited.join(", ");
-                (Verdict::Fail, format!("the first start needs every member once; waiting for {awaited}"))
+                (Verdict::Fail, format!("bootstrap requires every member to connect once; waiting for {awaited}"))
             }
             NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
-            NodeState::Blank => (Verdict::Fail, format!("{name} stays out: {}", self.why_blank().unwrap_or_default())),
+            NodeState::Blank => (Verdict::Fail, format!("{name} is fenced: {}", self.why_blank().unwrap_or_default())),
             NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
         }
     }
 
-    /// Notes how far the clock of a member is ahead of this node's.
+    /// Sets how far a member's clock is ahead of this node's.
     pub fn set_clock_offset(&self, peer: String, ahead_micros: i64) {
         self.clock_offsets.get_or_create(&PeerLabel { peer }).set(ahead_micros as f64 / 1e6);
     }
 
-    /// Notes how this node's copies compare with those of others.
+    /// Updates the hint backlog and anti-entropy status of this node's replicas.
     pub fn set_copies(&self, copies: Copies) {
         self.hints_pending.clear();
         for (peer, partitions) in &copies.kept_for {
@@ -70,7 +71,7 @@ impl Metrics {
         *self.copies.lock().unwrap_or_else(PoisonError::into_inner) = copies;
     }
 
-    /// How this node's copies compare with those of others, as last noted.
+    /// Returns the most recently recorded hint backlog and anti-entropy status.
     pub fn copies(&self) -> Copies {
         self.copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -87,11 +88,11 @@ impl Metrics {
             }
             None => drop(self.peer_round_trips.remove(&label)),
         }
-        // Whoever gossip says nothing of is there.
+        // Create the series at 0: a member is considered up until gossip says otherwise.
         drop(self.peer_suspicion.get_or_create(&label));
         self.peer_queues.get_or_create(&label).set(way.queued_bytes as i64);
         let dropped = self.peer_drops.get_or_create(&label);
-        // A member that went and came back is counted anew; a counter only grows.
+        // The source count restarts when a member leaves and rejoins, but a counter must never decrease.
         dropped.inc_by(way.dropped.saturating_sub(dropped.get()));
     }
 

@@ -1,15 +1,15 @@
-//! What a node counts, in the words of Prometheus.
+//! Prometheus metrics of a node.
 //!
-//! One registry per process. Sessions and the host hold an `Arc` and add to it; the admin port reads it. Nothing here
-//! decides anything, and no label carries a key, a value or a client.
+//! There is one registry per process. Client sessions and the host update it through an `Arc`, and the admin endpoint
+//! reads it. No decision depends on a metric, and no label contains a key, a value or a client identity.
 //!
-//! | file       | what it counts                                    |
-//! |------------|---------------------------------------------------|
-//! | `labels`   | the words of labels                               |
-//! | `requests` | client requests that have ended                   |
-//! | `members`  | the other members, and how the cluster fares      |
-//! | `homes`    | what other homes were asked for clients           |
-//! | `upkeep`   | gossip, hints, comparisons and moves              |
+//! | file | contents |
+//! |---|---|
+//! | `labels` | label names and values |
+//! | `requests` | completed client requests |
+//! | `members` | peer state and cluster health |
+//! | `replicas` | requests sent to other replicas on behalf of clients |
+//! | `upkeep` | gossip, hinted handoff, anti-entropy and rebalancing |
 
 mod background;
 mod labels;
@@ -49,12 +49,12 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 const API: &str = "resp";
 
-/// 0.1 ms to 10 s: from a hit in memory to the longest sensible wait.
+/// Buckets for client requests, from 0.1 ms (an in-memory hit) to 10 s (the longest reasonable wait).
 const REQUEST_SECONDS: [f64; 16] =
     [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
-/// 0.2 ms to 1 s: from a home on the same machine to the time in which a request gives up.
+/// Buckets for replica requests, from 0.2 ms (a replica on the same machine) to 1 s (the request timeout).
 const HOME_SECONDS: [f64; 11] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0];
-/// 50 us to 1 s: from a preallocated file on a fast disk to a disk in trouble.
+/// Buckets for log syncs, from 50 us (a preallocated file on a fast disk) to 1 s (a failing disk).
 const SYNC_SECONDS: [f64; 12] = [0.00005, 0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0];
 
 const SIBLINGS: [f64; 7] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0];
@@ -81,13 +81,13 @@ macro_rules! metrics {
             why_blank: Mutex<Option<String>>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
-            /// What is wrong with the storage.
+            /// The active storage alarms.
             pub troubles: Troubles,
-            /// How busy the node was of late.
+            /// The request load of the last minute.
             pub load: Load,
-            /// Requests that ended badly and that the log has not told of.
+            /// Counts of problematic requests that have not been logged yet.
             pub bad_ends: BadEnds,
-            /// What the newest changes of the cluster did.
+            /// The most recent configuration changes.
             pub epochs: Epochs,
             health: Mutex<Health>,
             copies: Mutex<Copies>,
@@ -96,7 +96,7 @@ macro_rules! metrics {
         }
 
         impl Metrics {
-            /// Every metric of the table, registered.
+            /// Creates and registers every metric in the table.
             fn with(mut registry: Registry) -> Self {
                 $(
                     let $field: $kind = metrics!(@made $($made)?);
@@ -122,95 +122,97 @@ macro_rules! metrics {
     };
 }
 
-// Every metric: field, kind (and how it is made), name without the `_total` that counters get, meaning. A new one is a
-// row here, and whoever counts it.
+// Each row has the field, its type (with an optional constructor), the metric name (without the `_total` suffix of
+// counters) and the help text. To add a metric, add a row here and update it where the event occurs.
 metrics! {
-    requests: Family<RequestLabels, Counter>, "quorate_requests", "Client requests that have ended";
+    requests: Family<RequestLabels, Counter>, "quorate_requests", "Completed client requests";
     durations: Family<DurationLabels, Histogram, fn() -> Histogram> = Family::new_with_constructor(request_histogram),
-        "quorate_request_duration_seconds", "Time from request to answer";
-    pub in_flight: Gauge, "quorate_inflight_requests", "Client requests at work";
-    clients: Family<ApiLabel, Gauge>, "quorate_clients_connected", "Client connections";
-    pub connections_refused: Counter, "quorate_client_connections_refused", "Connections turned away at the limit";
-    shortfalls: Family<OpLabel, Counter>, "quorate_quorum_shortfall", "Requests that found too few homes";
+        "quorate_request_duration_seconds", "Client request latency";
+    pub in_flight: Gauge, "quorate_inflight_requests", "Client requests in progress";
+    clients: Family<ApiLabel, Gauge>, "quorate_clients_connected", "Open client connections";
+    pub connections_refused: Counter, "quorate_client_connections_refused", "Client connections rejected at the connection limit";
+    shortfalls: Family<OpLabel, Counter>, "quorate_quorum_shortfall", "Requests that did not reach a quorum of replicas";
     home_requests: Family<HomeLabels, Counter>, "quorate_replica_requests",
-        "Questions to other homes for clients of this node, by how they ended";
+        "Requests sent to other replicas on behalf of this node's clients, by result";
     home_seconds: Family<PeerLabel, Histogram, fn() -> Histogram> = Family::new_with_constructor(home_histogram),
-        "quorate_replica_duration_seconds", "Time from such a question to its answer";
+        "quorate_replica_duration_seconds", "Latency of requests sent to other replicas";
     pub read_repairs: Counter, "quorate_read_repairs",
-        "Times that a read wrote back what homes lacked, before its answer or in the background";
+        "Read repairs, performed before the reply or in the background";
     merkle_exchanges: Family<ResultLabel, Counter>, "quorate_merkle_exchanges",
-        "Comparisons with a member that found all copies equal, or keys of a partition that differ";
+        "Merkle exchanges with a member that found all replicas equal, or found differing keys in a partition";
     pub repair_completed: Gauge, "quorate_repair_last_completed_timestamp_seconds",
-        "When a comparison last found all copies equal; 0 while none has since the start";
+        "Time at which anti-entropy last found all replicas equal; 0 if it has not since startup";
     repair_oldest_seconds: Gauge, "quorate_repair_oldest_seconds",
-        "How long ago that member was found equal that was so longest ago";
-    repair_bytes: Counter, "quorate_repair_bytes", "Bytes sent to other members to compare copies";
+        "Longest time since anti-entropy last found a member equal to this node, over all members";
+    repair_bytes: Counter, "quorate_repair_bytes", "Bytes sent to other members for anti-entropy";
     pub repair_keys: Counter, "quorate_merkle_keys_repaired",
-        "Keys that one of two copies lacked when they were compared, and is brought";
-    sloppy_writes: Counter, "quorate_sloppy_writes", "Writes that were acknowledged with others standing in for homes";
-    sloppy_reads: Counter, "quorate_sloppy_reads", "Reads that were answered with others standing in for homes";
-    pub hints_stored: Counter, "quorate_hints_stored", "Writes that a member has missed and this node keeps for it";
-    pub hints_replayed: Counter, "quorate_hints_replayed", "Keys that a member was brought after it had missed them";
+        "Keys that anti-entropy found missing or outdated on one of two replicas, and repairs";
+    sloppy_writes: Counter, "quorate_sloppy_writes", "Writes acknowledged by a sloppy quorum that included fallback replicas";
+    sloppy_reads: Counter, "quorate_sloppy_reads", "Reads answered by a sloppy quorum that included fallback replicas";
+    pub hints_stored: Counter, "quorate_hints_stored", "Hints stored for writes that another member missed";
+    pub hints_replayed: Counter, "quorate_hints_replayed", "Keys replayed to a member by hinted handoff";
     hints_dropped: Family<ReasonLabel, Counter>, "quorate_hints_dropped",
-        "Partitions of which a member has missed more than is noted key by key";
-    pub hints_bytes: Gauge, "quorate_hints_bytes", "Bytes kept for members that were away, since this node started";
-    pub hints_oldest_seconds: Gauge, "quorate_hints_oldest_seconds", "For how long the member has waited that has waited longest";
-    pub replayed_bytes: Counter, "quorate_hints_replayed_bytes", "Bytes sent to bring members what they lack";
+        "Partitions for which a member missed more writes than are tracked by per-key hints";
+    pub hints_bytes: Gauge, "quorate_hints_bytes", "Bytes of hints stored for unreachable members since this node started";
+    pub hints_oldest_seconds: Gauge, "quorate_hints_oldest_seconds", "Longest time that any member has been waiting for its hints";
+    pub replayed_bytes: Counter, "quorate_hints_replayed_bytes", "Bytes sent to other members by hinted handoff";
     hints_pending: Family<PeerLabel, Gauge>, "quorate_hints_pending",
-        "Partitions of which a member lacks something that this node keeps for it";
+        "Partitions for which this node holds hints for a member";
     pub siblings: Histogram = histogram_of(&SIBLINGS), "quorate_siblings_per_read",
-        "Values that a read found of a key that keeps siblings: many mean that nobody merges them";
-    node_state: Family<StateLabel, Gauge>, "quorate_node_state", "1 for the state this node is in";
-    pub epoch: Gauge, "quorate_cluster_epoch", "Epoch of the cluster's configuration";
-    pub config_term: Gauge, "quorate_config_term", "Term of the configuration log: each new leader begins one";
-    pub leader_changes: Counter, "quorate_config_leader_changes", "New leaders of the configuration log that this node has seen";
+        "Siblings found per read in keyspaces that keep siblings; high values mean that clients do not merge them";
+    node_state: Family<StateLabel, Gauge>, "quorate_node_state", "1 for this node's current state, otherwise 0";
+    pub epoch: Gauge, "quorate_cluster_epoch", "Epoch of the cluster configuration";
+    pub config_term: Gauge, "quorate_config_term", "Raft term of the configuration log; each new leader starts a new term";
+    pub leader_changes: Counter, "quorate_config_leader_changes", "Leader changes of the configuration log seen by this node";
     pub commit_lag: Gauge, "quorate_config_commit_lag_entries",
-        "Entries of the configuration log that this node has, and does not act by yet";
+        "Configuration log entries that this node has received but not yet applied";
     rebalance_bytes: Family<DirectionLabel, Counter>, "quorate_rebalance_bytes",
-        "Bytes of keys and values for copies that are not whole yet: of partitions that move, and of lost disks";
-    pub moves_pending: Gauge, "quorate_rebalance_moves_pending", "Partitions that are on their way to other members";
-    gossip_messages: Family<GossipLabels, Counter>, "quorate_gossip_messages", "Messages that find out who is there";
+        "Bytes of keys and values streamed to replicas that are not in sync yet, for partition moves and for \
+         rebuilds after disk loss";
+    pub moves_pending: Gauge, "quorate_rebalance_moves_pending", "Partitions that are moving to other members";
+    gossip_messages: Family<GossipLabels, Counter>, "quorate_gossip_messages", "Gossip messages for failure detection";
     peer_suspicion: Family<PeerLabel, Gauge>, "quorate_peer_suspicion",
-        "What gossip says of a member: 0 it is there, 1 it is suspected, 2 it is down";
+        "State of a member according to gossip: 0 alive, 1 suspect, 2 down";
     peer_changes: Family<ToLabel, Counter>, "quorate_peer_state_changes",
-        "Times that gossip found a member suspect, down or up again, or that one left";
-    members: Family<StateLabel, Gauge>, "quorate_cluster_members", "Members by whether they can be reached";
-    partitions: Family<HealthLabel, Gauge>, "quorate_cluster_partitions", "Partitions by health, as seen from here";
+        "Member state changes detected by gossip: to suspect, down, up or left";
+    members: Family<StateLabel, Gauge>, "quorate_cluster_members", "Members by reachability";
+    partitions: Family<HealthLabel, Gauge>, "quorate_cluster_partitions", "Partitions by health, as seen by this node";
     failures_tolerated: Gauge, "quorate_cluster_failures_tolerated",
-        "How many more nodes may fail before a partition loses its majority";
-    peer_states: Family<PeerStateLabels, Gauge>, "quorate_peer_state", "1 for the state that a member is in, seen from here";
+        "Number of additional node failures that every partition can tolerate without losing its majority";
+    peer_states: Family<PeerStateLabels, Gauge>, "quorate_peer_state", "1 for a member's current state as seen by this node, otherwise 0";
     peer_round_trips: Family<PeerLabel, Gauge<f64, AtomicU64>>, "quorate_peer_round_trip_seconds",
-        "There and back to a member, by the newest heartbeat";
-    peer_queues: Family<PeerLabel, Gauge>, "quorate_peer_queue_bytes", "Bytes that wait to be written to a member";
+        "Round-trip time to a member, measured by the latest heartbeat";
+    peer_queues: Family<PeerLabel, Gauge>, "quorate_peer_queue_bytes", "Bytes queued for sending to a member";
     peer_drops: Family<PeerLabel, Counter>, "quorate_peer_dropped_messages",
-        "Messages to a member that found its queue full";
-    disk_troubles: Family<KindLabel, Gauge>, "quorate_disk_trouble", "1 while this is wrong with the node's own disk";
-    disk_bytes: Family<KindLabel, Gauge>, "quorate_disk_bytes", "Bytes of the file system that holds the data";
-    pub keys: Gauge, "quorate_keys", "Keys with a value that this node holds";
-    pub flushes: Gauge, "quorate_lsm_flushes", "Flushes of the tree since the start";
-    pub compactions: Gauge, "quorate_lsm_compactions", "Steps of compaction since the start";
+        "Messages to a member that were dropped because its queue was full";
+    disk_troubles: Family<KindLabel, Gauge>, "quorate_disk_trouble", "1 while a disk alarm of this kind is active on this node";
+    disk_bytes: Family<KindLabel, Gauge>, "quorate_disk_bytes", "Free and total bytes of the file system that holds the data";
+    pub keys: Gauge, "quorate_keys", "Keys with a value on this node";
+    pub flushes: Gauge, "quorate_lsm_flushes", "LSM tree flushes since startup";
+    pub compactions: Gauge, "quorate_lsm_compactions", "LSM tree compaction steps since startup";
     pub overlapping_tables: Gauge, "quorate_lsm_overlapping_tables",
-        "Tables at the top of the tree that wait to be merged: more of them mean that compaction lags";
-    pub tree_bytes: Gauge, "quorate_lsm_bytes", "Bytes of the tree's tables";
-    pub stalls: Gauge, "quorate_lsm_stalls", "How often writes waited for a flush since the start";
-    pub wal_kept_bytes: Gauge, "quorate_wal_kept_bytes", "Bytes of log that a restart would read";
+        "Tables in the top level of the LSM tree that await compaction; a growing number means that compaction is \
+         falling behind";
+    pub tree_bytes: Gauge, "quorate_lsm_bytes", "Total size of the LSM tree's tables";
+    pub stalls: Gauge, "quorate_lsm_stalls", "Write stalls since startup: times that writes waited for a flush";
+    pub wal_kept_bytes: Gauge, "quorate_wal_kept_bytes", "Bytes of write-ahead log that a restart would read";
     clock_offsets: Family<PeerLabel, Gauge<f64, AtomicU64>>, "quorate_clock_offset_seconds",
-        "How far the clock of a member is ahead of this node's";
-    clock_trusted: Gauge, "quorate_clock_trusted", "1 while this node's clock may stamp new writes";
+        "Offset of a member's clock from this node's clock; positive if the member is ahead";
+    clock_trusted: Gauge, "quorate_clock_trusted", "1 while this node's clock is trusted to timestamp new writes";
     pub superseded_writes: Counter, "quorate_superseded_writes",
-        "Writes that a home did not acknowledge, since it holds a version from far ahead of this node's clock";
+        "Writes that a replica did not acknowledge because it holds a version far ahead of this node's clock";
     pub wal_sync_seconds: Histogram = histogram_of(&SYNC_SECONDS),
-        "quorate_wal_fsync_duration_seconds", "Time of one log sync";
-    pub wal_bytes: Counter, "quorate_wal_bytes", "Bytes appended to the log";
+        "quorate_wal_fsync_duration_seconds", "Duration of write-ahead log syncs";
+    pub wal_bytes: Counter, "quorate_wal_bytes", "Bytes appended to the write-ahead log";
     pub loop_lag_seconds: Gauge<f64, AtomicU64>, "quorate_eventloop_lag_seconds",
-        "How late the loop woke at worst within the last second";
-    stall_counts: Family<CauseLabel, Counter>, "quorate_stalls", "Times that nothing moved for a quarter of a second";
-    stall_seconds: Family<CauseLabel, Counter<f64, AtomicU64>>, "quorate_stall_seconds", "How long these took together";
-    pub log_lines_lost: Counter, "quorate_log_lines_lost", "Lines of the log that nobody took in time";
+        "Maximum event loop wake-up delay in the last second";
+    stall_counts: Family<CauseLabel, Counter>, "quorate_stalls", "Stalls in which the node made no progress for at least 250 ms";
+    stall_seconds: Family<CauseLabel, Counter<f64, AtomicU64>>, "quorate_stall_seconds", "Total duration of stalls";
+    pub log_lines_lost: Counter, "quorate_log_lines_lost", "Log lines dropped because the reader of the log was too slow or unavailable";
     pub process_memory_bytes: Gauge, "process_resident_memory_bytes", "Resident memory";
     pub process_open_fds: Gauge, "process_open_fds", "Open file descriptors";
     pub process_cpu_seconds: Gauge<f64, AtomicU64>, "process_cpu_seconds",
-        "User and system time so far, as the system counts it";
+        "User and system CPU time, as reported by the operating system";
 }
 
 impl fmt::Debug for Metrics {
@@ -220,20 +222,21 @@ impl fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Metrics of a build: its version, commit and schema of peer messages.
+    /// Creates the metrics for a build with the given version, commit and peer message schema.
     pub fn new(version: &str, commit: &str, schema: &str) -> Self {
         let mut registry = Registry::default();
         let labels =
             vec![("version", version.to_owned()), ("commit", commit.to_owned()), ("schema", schema.to_owned())];
-        registry.register("quorate_build", "The build that runs", Info::new(labels));
+        registry.register("quorate_build", "Version information of the running build", Info::new(labels));
         let metrics = Self::with(registry);
-        // The first of anything must show as a rise, and nothing can rise that was not there.
+        // Create each series with the value 0, because Prometheus cannot see an increase from a series that did not
+        // exist.
         StallCause::ALL.iter().for_each(|&cause| metrics.stalled_for(cause, 0, 0));
         metrics.zero_upkeep();
         metrics
     }
 
-    /// Counts a time in which nothing moved.
+    /// Records a stall.
     pub fn stalled(&self, cause: StallCause, micros: u64) {
         self.stalled_for(cause, 1, micros);
     }
@@ -244,7 +247,7 @@ impl Metrics {
         self.stall_seconds.get_or_create(&labels).inc_by(micros as f64 / 1e6);
     }
 
-    /// Counts a request for which others stood in for homes, if it was served.
+    /// Counts a request that used a sloppy quorum, if it succeeded.
     pub fn answered_sloppily(&self, outcome: &Outcome) {
         match outcome {
             Outcome::Stored | Outcome::Changed { .. } => drop(self.sloppy_writes.inc()),
@@ -253,36 +256,36 @@ impl Metrics {
         }
     }
 
-    /// A client connected.
+    /// Records that a client connected.
     pub fn client_came(&self) {
         self.clients.get_or_create(&ApiLabel { api: API }).inc();
     }
 
-    /// A client left.
+    /// Records that a client disconnected.
     pub fn client_went(&self) {
         self.clients.get_or_create(&ApiLabel { api: API }).dec();
     }
 
-    /// Notes how much room there is for data.
+    /// Sets the free and total disk space.
     pub fn set_space(&self, space: Space) {
         for (kind, bytes) in [("free", space.free_bytes), ("total", space.total_bytes)] {
             self.disk_bytes.get_or_create(&KindLabel { kind }).set(bytes as i64);
         }
     }
 
-    /// How much room there was when last looked.
+    /// Returns the disk space as last measured.
     pub fn space(&self) -> Space {
         let [free_bytes, total_bytes] =
             ["free", "total"].map(|kind| self.disk_bytes.get_or_create(&KindLabel { kind }).get().unsigned_abs());
         Space { free_bytes, total_bytes }
     }
 
-    /// How many clients are connected.
+    /// Returns the number of connected clients.
     pub fn clients_connected(&self) -> i64 {
         self.clients.get_or_create(&ApiLabel { api: API }).get()
     }
 
-    /// Notes what the node is to its cluster.
+    /// Sets the node's membership state.
     pub fn set_node_state(&self, now: NodeState) {
         self.state_now.store(now as u8, Ordering::Relaxed);
         for &state in NodeState::ALL {
@@ -290,42 +293,42 @@ impl Metrics {
         }
     }
 
-    /// What the node is to its cluster, as last noted.
+    /// Returns the node's membership state.
     pub fn node_state(&self) -> NodeState {
         NodeState::ALL[usize::from(self.state_now.load(Ordering::Relaxed))]
     }
 
-    /// Notes why the node stays out of its cluster.
+    /// Sets the reason why the node is fenced.
     pub fn set_why_blank(&self, why: String) {
         *self.why_blank.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
     }
 
-    /// Why the node stays out of its cluster, if it does.
+    /// Returns the reason why the node is fenced, if it is.
     pub fn why_blank(&self) -> Option<String> {
         self.why_blank.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Notes how many bytes were sent so far to compare copies.
+    /// Sets the total number of bytes sent for anti-entropy.
     pub fn set_repair_bytes(&self, bytes: u64) {
         self.repair_bytes.inc_by(bytes.saturating_sub(self.repair_bytes.get()));
     }
 
-    /// How many bytes were sent to compare copies, as last noted.
+    /// Returns the total number of bytes sent for anti-entropy.
     pub fn repair_bytes(&self) -> u64 {
         self.repair_bytes.get()
     }
 
-    /// Notes why this node's clock may not stamp new writes; nothing when it may.
+    /// Sets the reason why this node's clock is not trusted to timestamp new writes, or `None` if it is trusted.
     pub fn set_clock_doubt(&self, why: Option<String>) {
         *self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// Why this node's clock may not stamp new writes, if it may not.
+    /// Returns the reason why this node's clock is not trusted, if any.
     fn clock_doubt(&self) -> Option<String> {
         self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Everything, as OpenMetrics text.
+    /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
         for kind in TroubleKind::ALL {
             let labels = KindLabel { kind: kind.label() };
@@ -333,7 +336,7 @@ impl Metrics {
         }
         self.clock_trusted.set(i64::from(self.clock_doubt().is_none()));
         let mut text = String::new();
-        text::encode(&mut text, &self.registry).expect("a String takes all that is written to it");
+        text::encode(&mut text, &self.registry).expect("writing to a String cannot fail");
         text
     }
 }
@@ -351,7 +354,7 @@ mod tests {
         let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
         metrics.set_health(Health { members: vec![member("n2"), member("n3")], ..Health::default() });
         let series = |text: String| text.lines().filter(|line| !line.starts_with('#')).count();
-        assert!(series(metrics.encode()) < 130, "at rest");
+        assert!(series(metrics.encode()) < 130, "too many series on an idle node");
         for &op in Op::ALL {
             for &level in Level::ALL {
                 for &result in RequestResult::ALL {
@@ -360,7 +363,7 @@ mod tests {
             }
         }
         let all = series(metrics.encode());
-        assert!(all < 880, "{all} with every label in use");
+        assert!(all < 880, "{all} series with every label in use");
     }
 
     #[test]

@@ -1,21 +1,21 @@
-//! Other nodes as homes: what each was asked for clients of this one, and how long its answers took.
+//! Per-replica metrics: the requests that this node, as coordinator, sends to each peer, and their latency.
 
 use super::labels::{HomeLabels, PeerLabel};
 use super::{HomeOp, HomeResult, Metrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
-/// What is counted of one home. Whoever counts keeps it, so that no label is looked up for a message.
+/// The metric handles for one replica. The caller caches them to avoid a label lookup per message.
 #[derive(Clone, Debug)]
 pub struct HomeFigures {
-    /// From the question to the answer.
+    /// Latency from request to reply.
     pub seconds: Histogram,
-    /// By what was asked, then by how it ended.
+    /// Request counters, indexed by operation and then by outcome.
     ended: Vec<Counter>,
 }
 
 impl HomeFigures {
-    /// Counts one question that has ended.
+    /// Counts one finished request.
     pub fn ended(&self, op: HomeOp, result: HomeResult) {
         self.ended[op as usize * HomeResult::ALL.len() + result as usize].inc();
     }
@@ -29,7 +29,7 @@ fn labels(peer: &str) -> impl Iterator<Item = HomeLabels> + '_ {
 }
 
 impl Metrics {
-    /// The figures of the member of that name.
+    /// Returns the metric handles for the member named `peer`.
     pub fn home(&self, peer: &str) -> HomeFigures {
         HomeFigures {
             seconds: self.home_seconds.get_or_create(&PeerLabel { peer: peer.to_owned() }).clone(),

@@ -1,7 +1,7 @@
-//! Client requests that have ended.
+//! Metrics for completed client requests.
 //!
-//! They are looked up by position, not by label: a table of cells that are filled on first use, so that a node at rest
-//! exports few series and a busy one pays two atomic additions per request.
+//! Series are looked up by index rather than by label, in a table whose cells are filled on first use. An idle node
+//! therefore exports few series, and a busy one pays two atomic additions per request.
 
 use super::labels::{DurationLabels, OpLabel, RequestLabels};
 use super::{API, Level, Metrics, Op, RequestResult};
@@ -11,14 +11,14 @@ use quorate_console::failure_counts::{BadEnd, SLOW_MICROS};
 use quorate_core::types::keyspace::Keyspace;
 use std::sync::OnceLock;
 
-/// Keyspaces that have series of their own; those behind them share one, so that no configuration floods a server.
+/// Number of keyspaces with their own series. Any further ones share one series, which bounds the label cardinality.
 const KEYSPACES_NAMED: usize = 16;
 
-/// See the module's page.
+/// The table of lazily created series. See the module documentation.
 pub(super) struct Cells {
     requests: Vec<OnceLock<Counter>>,
     durations: Vec<OnceLock<Histogram>>,
-    /// Prefix and mode of each keyspace, in the order of the founding record.
+    /// Prefix and mode of each keyspace, in the order of the bootstrap configuration.
     keyspaces: OnceLock<Vec<(String, &'static str)>>,
 }
 
@@ -35,14 +35,14 @@ impl Default for Cells {
 }
 
 impl Metrics {
-    /// Says what the keyspaces are that requests are counted by: once, at the start.
+    /// Registers the keyspaces by which requests are labelled. Called once, at startup.
     pub fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
         let named = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
-        // They never change: whoever comes second says the same.
+        // Keyspaces never change, so a second call would set the same value.
         let _ = self.cells.keyspaces.set(keyspaces.iter().map(named).collect());
     }
 
-    /// Counts one request that has ended, in the keyspace of this number; several keys at once have none.
+    /// Counts one completed request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
     pub fn request_ended(&self, op: Op, keyspace: Option<usize>, level: Level, result: RequestResult, micros: u64) {
         let row = op as usize * Level::ALL.len() + level as usize;
         let column = keyspace.map_or(0, |number| number.min(KEYSPACES_NAMED) + 1);
@@ -73,7 +73,7 @@ impl Metrics {
         self.load.count(op == Op::Get, !matches!(result, RequestResult::Ok | RequestResult::Miss), micros);
     }
 
-    /// Counts one request that found too few homes.
+    /// Counts one request that could not reach a quorum.
     pub fn quorum_short(&self, op: Op) {
         self.bad_ends.count(BadEnd::Short);
         self.shortfalls.get_or_create(&OpLabel { op: op.label() }).inc();

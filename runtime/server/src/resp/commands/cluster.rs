@@ -1,7 +1,8 @@
-//! `CLUSTER`: where keys live, told so that cluster-aware clients find a home by themselves.
+//! The `CLUSTER` command: advertises key placement so that cluster-aware clients can route requests to a replica.
 //!
-//! Every node answers for every key, so nothing here is an order: it saves clients a hop. Of each slot's homes the first
-//! that can be reached is named master, so that when a node goes its clients are led elsewhere at their next look.
+//! Every node can coordinate requests for every key, so this is only advice that saves clients a hop. The first
+//! reachable replica of each slot is reported as its master. When a node fails, its clients are directed elsewhere the
+//! next time they refresh the topology.
 
 use crate::resp::decode::Request;
 use crate::resp::exchange::{Exchange, Turn};
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::rc::Rc;
 
-/// `CLUSTER`.
+/// Handles `CLUSTER`.
 pub(super) fn cluster(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     if !exchange.endpoint.announce_cluster {
         return exchange.error("ERR This instance has cluster support disabled (redis.announce = \"standalone\")");
@@ -51,23 +52,26 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reque
             | b"delslots" | b"delslotsrange" | b"flushslots" | b"reset" | b"bumpepoch" | b"set-config-epoch"
             | b"saveconfig",
             _,
-        ) => exchange.error("ERR members come and go by `quorate cluster add` and `remove`, not by CLUSTER commands"),
+        ) => exchange.error(
+            "ERR CLUSTER commands cannot change the membership; use `quorate cluster add` and `quorate cluster \
+             remove`",
+        ),
         (other, _) => {
             let shown = other.escape_ascii();
             exchange.error(format_args!(
-                "ERR unknown subcommand or wrong number of arguments for 'cluster|{shown}'; there are SLOTS, \
+                "ERR unknown subcommand or wrong number of arguments for 'cluster|{shown}'; supported: SLOTS, \
                  SHARDS, NODES, INFO, MYID, KEYSLOT, COUNTKEYSINSLOT"
             ));
         }
     }
 }
 
-/// Runs of slots with the same homes in the same order, the first reachable home leading.
+/// Returns the runs of slots that have the same replicas in the same order, with reachable replicas first.
 fn ranges(cluster: &Cluster) -> Vec<(u16, u16, Vec<usize>)> {
     let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
     let view = cluster.view();
     for (first, last, mut homes) in view.slot_ranges() {
-        // A stable sort: those that can be reached first, each group in its order of preference.
+        // The sort is stable, so reachable and unreachable replicas each keep their preference order.
         homes.sort_by_key(|&home| !cluster.is_reachable(view.members()[home].id));
         match ranges.last_mut() {
             Some(before) if before.2 == homes => before.1 = last,
@@ -132,7 +136,8 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
     }
 }
 
-/// One line per member, in the words of Redis: every member is a master, of the slots that it leads.
+/// Returns the `CLUSTER NODES` text, one line per member. Every member is a master, of the slots for which it is the
+/// first replica.
 fn nodes(cluster: &Cluster) -> String {
     let view = cluster.view();
     let mut led: Vec<Vec<(u16, u16)>> = vec![Vec::new(); view.members().len()];
@@ -161,7 +166,7 @@ fn nodes(cluster: &Cluster) -> String {
     text
 }
 
-const STRING: &str = "a String takes all that is written to it";
+const STRING: &str = "writing to a String cannot fail";
 
 fn info(cluster: &Cluster) -> String {
     let health = cluster.metrics.health();
@@ -177,7 +182,7 @@ fn info(cluster: &Cluster) -> String {
     )
 }
 
-/// About how many keys of a slot this node holds: its records spread evenly over the slots it is a home of.
+/// Estimates how many keys of a slot this node holds, assuming its keys are spread evenly over the slots it replicates.
 fn keys_in_slot(cluster: &Cluster, slot: u16) -> u64 {
     let view = cluster.view();
     let me = view.me();

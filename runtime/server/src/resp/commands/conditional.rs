@@ -1,4 +1,4 @@
-//! Commands that look at a key and write it in one step, which chains alone can do: `SET` with a condition, counters, and
+//! Atomic read-modify-write commands, which only chain keyspaces support: conditional `SET`, counters and
 //! compare-and-set.
 
 use super::single_key::{Single, key};
@@ -36,7 +36,7 @@ fn send_as(
     Ok(())
 }
 
-/// `SET` with a condition, or with `GET`.
+/// Handles `SET` with a condition or with `GET`.
 pub(super) fn set(
     exchange: &mut Exchange,
     turn: &mut Turn<'_>,
@@ -48,44 +48,44 @@ pub(super) fn set(
     send(exchange, turn, request, (when, Edit::Put(request.own(2))), told)
 }
 
-/// `SETNX`.
+/// Handles `SETNX`.
 pub(super) fn setnx(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     send(exchange, turn, request, (Condition::Absent, Edit::Put(request.own(2))), Told::Flag)
 }
 
-/// `GETSET`.
+/// Handles `GETSET`.
 pub(super) fn getset(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     send(exchange, turn, request, (Condition::Always, Edit::Put(request.own(2))), Told::Before)
 }
 
-/// `GETDEL`.
+/// Handles `GETDEL`.
 pub(super) fn getdel(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     send(exchange, turn, request, (Condition::Present, Edit::Delete), Told::Before)
 }
 
-/// `APPEND`.
+/// Handles `APPEND`.
 pub(super) fn append(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let more = request.own(2);
     let told = Told::Length(more.len());
     send(exchange, turn, request, (Condition::Always, Edit::Append(more)), told)
 }
 
-/// `INCR`.
+/// Handles `INCR`.
 pub(super) fn incr(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     add(exchange, turn, request, 1)
 }
 
-/// `DECR`.
+/// Handles `DECR`.
 pub(super) fn decr(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     add(exchange, turn, request, -1)
 }
 
-/// `INCRBY`.
+/// Handles `INCRBY`.
 pub(super) fn incrby(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     add(exchange, turn, request, by(request)?)
 }
 
-/// `DECRBY`.
+/// Handles `DECRBY`.
 pub(super) fn decrby(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let by = by(request)?.checked_neg().ok_or("ERR decrement would overflow")?;
     add(exchange, turn, request, by)
@@ -99,7 +99,7 @@ fn add(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, by: 
     send(exchange, turn, request, (Condition::Always, Edit::Add(by)), Told::Sum(by))
 }
 
-/// `DELEX`.
+/// Handles `DELEX`.
 pub(super) fn delex(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let when = match (request.arg_if(2).map(<[u8]>::to_ascii_lowercase).as_deref(), request.len()) {
         (None, _) => Condition::Present,
@@ -112,10 +112,10 @@ pub(super) fn delex(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Requ
 
 fn version(text: &[u8]) -> Result<Version, String> {
     let version = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    version.ok_or_else(|| "ERR VERSION takes what Q.VERSION returned".to_owned())
+    version.ok_or_else(|| "ERR invalid VERSION; pass a version returned by Q.VERSION".to_owned())
 }
 
-/// `Q.CAS`: a key, what it has to hold, and what it holds then.
+/// Handles `Q.CAS`, whose arguments are the key, the expected state and the new value.
 pub(super) fn cas(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let named = request.len().checked_sub(3).filter(|at| *at >= 4 && request.arg(*at).eq_ignore_ascii_case(b"id"));
     let id = named.map(|at| options::operation_id(request, at)).transpose()?;

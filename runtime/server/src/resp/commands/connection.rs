@@ -1,4 +1,4 @@
-//! Commands about the connection itself: who the client is, and how it wants to be spoken to.
+//! Connection commands: authentication, client identity, protocol version, default levels and sessions.
 
 use crate::resp::client::ConnectionLevels;
 use crate::resp::contexts::Contexts;
@@ -7,7 +7,7 @@ use crate::resp::exchange::{Close, Exchange, Turn};
 use crate::resp::options;
 use crate::resp::reply::{Protocol, REDIS_VERSION};
 
-/// `HELLO`.
+/// Handles `HELLO`.
 pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let protocol = match request.arg_if(1) {
         None => exchange.client.protocol,
@@ -63,7 +63,7 @@ pub(super) fn hello(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
     });
 }
 
-/// `AUTH`.
+/// Handles `AUTH`.
 pub(super) fn auth(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let checked = match request.len() {
         2 => check_password(exchange, b"default", request.arg(1)),
@@ -87,13 +87,13 @@ fn check_password(exchange: &mut Exchange, user: &[u8], password: &[u8]) -> Resu
     }
 }
 
-/// `QUIT`.
+/// Handles `QUIT`.
 pub(super) fn quit(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     exchange.reply(|writer| writer.ok());
     exchange.close = Close::AfterOutput;
 }
 
-/// `RESET`.
+/// Handles `RESET`.
 pub(super) fn reset(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     let is_open = exchange.endpoint.password.is_none();
     exchange.client.reset(is_open);
@@ -101,7 +101,7 @@ pub(super) fn reset(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) 
     exchange.reply(|writer| writer.simple("RESET"));
 }
 
-/// `CLIENT`.
+/// Handles `CLIENT`.
 pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
     let subcommand = request.arg(1).to_ascii_lowercase();
     match (&subcommand[..], request.len()) {
@@ -122,7 +122,7 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Req
         },
         (b"setinfo", 4) => set_info(exchange, request),
         (b"info", 2) | (b"list", _) => {
-            // A session knows itself only, so the list has one line.
+            // A session knows nothing about other connections, so the list has one line.
             let line = exchange.client.line(turn.now);
             exchange.reply(|writer| writer.text(&line));
         }
@@ -131,14 +131,14 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Req
         _ => {
             let shown = subcommand.escape_ascii();
             exchange.error(format_args!(
-                "ERR unknown subcommand or wrong number of arguments for 'client|{shown}'; there are \
-                 ID, SETNAME, GETNAME, SETINFO, INFO, LIST, NO-EVICT, NO-TOUCH, REPLY"
+                "ERR unknown subcommand or wrong number of arguments for 'client|{shown}'; supported: ID, SETNAME, \
+                 GETNAME, SETINFO, INFO, LIST, NO-EVICT, NO-TOUCH, REPLY"
             ));
         }
     }
 }
 
-/// `Q.CONSISTENCY`: the answer says what holds from now on.
+/// Handles `Q.CONSISTENCY`. The reply shows the levels that are now in effect.
 pub(super) fn consistency(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     match options::levels(request, exchange.client.levels) {
         Ok(levels) => exchange.client.levels = levels,
@@ -154,7 +154,7 @@ pub(super) fn consistency(exchange: &mut Exchange, _: &mut Turn<'_>, request: &R
     });
 }
 
-/// `Q.SESSION`.
+/// Handles `Q.SESSION`.
 pub(super) fn session(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     match (request.arg_if(1), request.len()) {
         (None, _) => {
@@ -165,10 +165,10 @@ pub(super) fn session(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reque
         (Some(word), 3) if word.eq_ignore_ascii_case(b"token") => {
             match exchange.contexts.resume(&exchange.endpoint.tokens, request.arg(2)) {
                 Ok(()) => exchange.reply(|writer| writer.ok()),
-                Err(_) => exchange.error("ERR TOKEN is not what Q.SESSION returned in this cluster"),
+                Err(_) => exchange.error("ERR invalid TOKEN; pass a token returned by Q.SESSION in this cluster"),
             }
         }
-        _ => exchange.error("ERR Q.SESSION takes nothing, or TOKEN and what it returned before"),
+        _ => exchange.error("ERR syntax error: Q.SESSION [TOKEN token]"),
     }
 }
 
@@ -177,7 +177,7 @@ fn set_info(exchange: &mut Exchange, request: &Request<'_>) {
     match &request.arg(2).to_ascii_lowercase()[..] {
         b"lib-name" => exchange.client.lib_name = value,
         b"lib-ver" => exchange.client.lib_version = value,
-        _ => return exchange.error("ERR CLIENT SETINFO takes LIB-NAME or LIB-VER"),
+        _ => return exchange.error("ERR CLIENT SETINFO expects LIB-NAME or LIB-VER"),
     }
     exchange.reply(|writer| writer.ok());
 }
@@ -190,15 +190,15 @@ fn set_replies(exchange: &mut Exchange, request: &Request<'_>) {
         }
         b"off" => exchange.client.wants_replies = false,
         b"skip" => exchange.client.skips_next = true,
-        _ => exchange.error("ERR CLIENT REPLY takes ON, OFF or SKIP"),
+        _ => exchange.error("ERR CLIENT REPLY expects ON, OFF or SKIP"),
     }
 }
 
 const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
-/// The longest name that a client may give itself.
+/// Maximum length of a client name.
 const NAME_BYTES_MAX: usize = 256;
 
-/// A name that can stand in a line of text.
+/// Returns the name as a string if it is short enough and contains only printable ASCII without spaces.
 fn printable(bytes: &[u8]) -> Option<String> {
     let fits = bytes.len() <= NAME_BYTES_MAX && bytes.iter().all(u8::is_ascii_graphic);
     fits.then(|| String::from_utf8(bytes.to_vec()).ok()).flatten()

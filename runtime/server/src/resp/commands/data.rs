@@ -1,4 +1,4 @@
-//! Commands over keys: from words to requests of the node.
+//! Handlers for the key commands: translate their arguments into requests to the node.
 
 use super::conditional;
 use super::single_key::{Single, key, read};
@@ -15,22 +15,22 @@ use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `GET`.
+/// Handles `GET`.
 pub(super) fn get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     read(exchange, turn, Shape::Value, request)
 }
 
-/// `STRLEN`.
+/// Handles `STRLEN`.
 pub(super) fn strlen(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     read(exchange, turn, Shape::Length, request)
 }
 
-/// `TYPE`.
+/// Handles `TYPE`.
 pub(super) fn kind(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     read(exchange, turn, Shape::Type, request)
 }
 
-/// `SET`.
+/// Handles `SET`.
 pub(super) fn set(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let SetOptions { lasts, when, tells } = ttl::of_set(request, turn.now)?;
     if tells || when != Condition::Always {
@@ -46,22 +46,22 @@ pub(super) fn set(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Reques
     Ok(())
 }
 
-/// `DEL` and `UNLINK`.
+/// Handles `DEL` and `UNLINK`.
 pub(super) fn del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     joined(exchange, turn, JoinKind::Delete, request)
 }
 
-/// `EXISTS`.
+/// Handles `EXISTS`.
 pub(super) fn exists(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     joined(exchange, turn, JoinKind::Count, request)
 }
 
-/// `MGET`.
+/// Handles `MGET`.
 pub(super) fn mget(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     joined(exchange, turn, JoinKind::Values, request)
 }
 
-/// `MSET`.
+/// Handles `MSET`.
 pub(super) fn mset(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     if request.len().is_multiple_of(2) {
         return Err("ERR wrong number of arguments for 'mset' command".to_owned());
@@ -69,17 +69,17 @@ pub(super) fn mset(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Reque
     joined(exchange, turn, JoinKind::Store, request)
 }
 
-/// `Q.GET`.
+/// Handles `Q.GET`.
 pub(super) fn q_get(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     q_read(exchange, turn, request, Shape::Value)
 }
 
-/// `Q.SIBLINGS`.
+/// Handles `Q.SIBLINGS`.
 pub(super) fn q_siblings(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     q_read(exchange, turn, request, Shape::Values)
 }
 
-/// `Q.VERSION`.
+/// Handles `Q.VERSION`.
 pub(super) fn q_version(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     q_read(exchange, turn, request, Shape::Version)
 }
@@ -94,32 +94,32 @@ fn q_read(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, s
     Ok(())
 }
 
-/// `Q.HELD`.
+/// Handles `Q.HELD`.
 pub(super) fn q_held(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
-    // Whatever its client has seen: this is about the copy.
+    // Pass an empty context: this inspects the local replica, regardless of what the session has seen.
     let command = Command::Get { context: Some(CausalContext::EMPTY), newest_only: false };
     let single = Single { op: Op::Get, shape: Shape::Held, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, Options { consistency: Consistency::Own, ..Options::default() });
     Ok(())
 }
 
-/// `Q.MISSED`.
+/// Handles `Q.MISSED`.
 pub(super) fn q_missed(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     exchange.ask_host(turn, request, CallRequest::Missed(key(request.own(1))?));
     Ok(())
 }
 
-/// `Q.WAITSYNC`.
+/// Handles `Q.WAITSYNC`.
 pub(super) fn q_waitsync(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let timeout = Some(options::timeout(request.arg(2))?);
-    // Whoever reads at ALL brings every home what it lacks before he answers.
+    // A read at ALL repairs every stale replica before it replies.
     let command = Command::Get { context: None, newest_only: false };
     let single = Single { op: Op::Get, shape: Shape::Version, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, Options { consistency: Consistency::All, timeout, ..Options::default() });
     Ok(())
 }
 
-/// `Q.PUT`.
+/// Handles `Q.PUT`.
 pub(super) fn q_put(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let mut options = options::parse(request, 3, false, &exchange.endpoint.tokens)?;
     let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
@@ -130,7 +130,7 @@ pub(super) fn q_put(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Requ
     Ok(())
 }
 
-/// `Q.DEL`.
+/// Handles `Q.DEL`.
 pub(super) fn q_del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let mut options = options::parse(request, 2, false, &exchange.endpoint.tokens)?;
     let shape = if options.meta { Shape::WriteMeta } else { Shape::Context };
@@ -139,7 +139,7 @@ pub(super) fn q_del(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Requ
     Ok(())
 }
 
-/// A command over several keys: one request of the node each.
+/// Handles a multi-key command by sending one request to the node per key.
 fn joined(exchange: &mut Exchange, turn: &mut Turn<'_>, kind: JoinKind, request: &Request<'_>) -> Result<(), String> {
     let step = if kind == JoinKind::Store { 2 } else { 1 };
     let mut places: Vec<usize> = (1..request.len()).step_by(step).collect();
@@ -147,7 +147,8 @@ fn joined(exchange: &mut Exchange, turn: &mut Turn<'_>, kind: JoinKind, request:
     if places.len() > batch_max {
         return Err(format!("ERR at most {batch_max} keys per command (limits.max_batch)"));
     }
-    // A key named twice is one operation, the last of several stores; two at once would have no order.
+    // Deduplicate keys, keeping the last value of an `MSET`: two concurrent writes to one key would have no defined
+    // order.
     match kind {
         JoinKind::Store => {
             let last: BTreeMap<_, _> = places.iter().map(|&place| (request.arg(place), place)).collect();
@@ -175,7 +176,7 @@ fn joined(exchange: &mut Exchange, turn: &mut Turn<'_>, kind: JoinKind, request:
         });
     }
     let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
-    // Errors of single keys name their own numbers; this counts the request.
+    // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
     let asked = Asked::new(None, Consistency::Keyspace, op == Op::Get);
     let reply = exchange.pending(op, Shape::Joined, asked, request);
     exchange.send_joined(turn, kind, reply, requests);

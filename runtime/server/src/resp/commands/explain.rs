@@ -1,4 +1,5 @@
-//! `Q.EXPLAIN`: where a key lives and what is promised of it, from what this node knows; nobody is asked.
+//! `Q.EXPLAIN`: reports a key's placement and consistency guarantees from this node's local state, without contacting
+//! other nodes.
 
 use super::single_key;
 use crate::resp::decode::Request;
@@ -6,12 +7,12 @@ use crate::resp::exchange::{Exchange, Turn};
 use crate::view::{ClusterView, KeyPlace};
 use std::rc::Rc;
 
-/// `Q.EXPLAIN`.
+/// Handles `Q.EXPLAIN`.
 pub(super) fn explain(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let view = cluster.view();
     let key = single_key::key(request.own(1))?;
-    let place = view.place(&key).ok_or("ERR no keyspace takes this key")?;
+    let place = view.place(&key).ok_or("ERR no keyspace matches this key")?;
     let KeyPlace { keyspace, slot, partition, epoch, ref homes, ref stand_ins, .. } = place;
     exchange.reply(|writer| {
         writer.map(6);

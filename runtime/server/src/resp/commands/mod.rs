@@ -1,7 +1,7 @@
-//! The commands there are: one table that dispatch, `COMMAND` and the checks before execution all read.
+//! The command table, used by dispatch, by `COMMAND` and by the checks that run before a command executes.
 //!
-//! A new command is a row here and the function that the row names, in the file of its kind. Names are matched by their
-//! bytes in lower case.
+//! To add a command, add a row here and its handler in the file for that kind of command. Names are matched bytewise
+//! after conversion to lower case.
 
 mod cluster;
 mod conditional;
@@ -35,16 +35,24 @@ const fn row(
     Command { name, arity, action, keys, group, summary }
 }
 
-/// All commands; the two that make up a busy pipeline come first.
+/// All commands. `GET` and `SET` come first because lookup is linear and they dominate busy pipelines.
 pub(super) static COMMANDS: &[Command] = &[
-    row("get", 2, Read(data::get), ONE_KEY, "string", "Returns the value of a key, at the keyspace's level."),
+    row(
+        "get",
+        2,
+        Read(data::get),
+        ONE_KEY,
+        "string",
+        "Returns the value of a key, at the keyspace's consistency level.",
+    ),
     row(
         "set",
         -3,
         Write(data::set),
         ONE_KEY,
         "string",
-        "Stores a value, at the keyspace's level: [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]; in chains [NX | XX | IFEQ v] [GET].",
+        "Sets a value, at the keyspace's consistency level: [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]; in chain \
+         keyspaces [NX | XX | IFEQ v] [GET].",
     ),
     row(
         "del",
@@ -52,60 +60,125 @@ pub(super) static COMMANDS: &[Command] = &[
         ReadThenWrite(data::del),
         ALL_KEYS,
         "generic",
-        "Deletes keys one by one; counts those that a read found just before.",
+        "Deletes keys one by one and returns how many existed, according to a read just before each delete.",
     ),
-    row("unlink", -2, ReadThenWrite(data::del), ALL_KEYS, "generic", "The same as DEL."),
-    row("exists", -2, Read(data::exists), ALL_KEYS, "generic", "Counts the keys that have a value."),
-    row("mget", -2, Read(data::mget), ALL_KEYS, "string", "Returns the values of keys, each read on its own."),
-    row("mset", -3, Write(data::mset), KEY_VALUE_PAIRS, "string", "Stores values, each on its own: not atomic."),
+    row("unlink", -2, ReadThenWrite(data::del), ALL_KEYS, "generic", "Alias of DEL."),
+    row("exists", -2, Read(data::exists), ALL_KEYS, "generic", "Returns how many of the keys exist."),
+    row(
+        "mget",
+        -2,
+        Read(data::mget),
+        ALL_KEYS,
+        "string",
+        "Returns the values of multiple keys. Each is read independently.",
+    ),
+    row(
+        "mset",
+        -3,
+        Write(data::mset),
+        KEY_VALUE_PAIRS,
+        "string",
+        "Sets multiple values. Each is written independently, so the command is not atomic.",
+    ),
     row("strlen", 2, Read(data::strlen), ONE_KEY, "string", "Returns the length of a value."),
     row("type", 2, Read(data::kind), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
-    row("setnx", 3, Write(conditional::setnx), ONE_KEY, "string", "Stores a value where there is none; chains only."),
+    row(
+        "setnx",
+        3,
+        Write(conditional::setnx),
+        ONE_KEY,
+        "string",
+        "Sets a value only if the key does not exist. Chain keyspaces only.",
+    ),
     row(
         "getset",
         3,
         Write(conditional::getset),
         ONE_KEY,
         "string",
-        "Stores a value and returns the one before; chains only.",
+        "Sets a value and returns the previous one. Chain keyspaces only.",
     ),
-    row("getdel", 2, Write(conditional::getdel), ONE_KEY, "string", "Deletes a value and returns it; chains only."),
+    row(
+        "getdel",
+        2,
+        Write(conditional::getdel),
+        ONE_KEY,
+        "string",
+        "Deletes a key and returns its value. Chain keyspaces only.",
+    ),
     row(
         "delex",
         -2,
         Write(conditional::delex),
         ONE_KEY,
         "string",
-        "Deletes a value, if it is this one or was left by this version: [IFEQ v | VERSION v]. 1 if so, else 0; chains only.",
+        "Deletes a key if it has the given value or version: [IFEQ v | VERSION v]. Returns 1 if deleted, otherwise \
+         0. Chain keyspaces only.",
     ),
-    row("append", 3, Write(conditional::append), ONE_KEY, "string", "Puts bytes behind a value; chains only."),
-    row("incr", 2, Write(conditional::incr), ONE_KEY, "string", "Adds 1 to a number; chains only."),
-    row("decr", 2, Write(conditional::decr), ONE_KEY, "string", "Takes 1 from a number; chains only."),
-    row("incrby", 3, Write(conditional::incrby), ONE_KEY, "string", "Adds to a number; chains only."),
-    row("decrby", 3, Write(conditional::decrby), ONE_KEY, "string", "Takes from a number; chains only."),
-    row("setex", 4, Write(ttl::setex), ONE_KEY, "string", "Stores a value that lasts so many seconds."),
-    row("psetex", 4, Write(ttl::setex), ONE_KEY, "string", "Stores a value that lasts so many milliseconds."),
+    row("append", 3, Write(conditional::append), ONE_KEY, "string", "Appends bytes to a value. Chain keyspaces only."),
+    row("incr", 2, Write(conditional::incr), ONE_KEY, "string", "Increments an integer by 1. Chain keyspaces only."),
+    row("decr", 2, Write(conditional::decr), ONE_KEY, "string", "Decrements an integer by 1. Chain keyspaces only."),
+    row(
+        "incrby",
+        3,
+        Write(conditional::incrby),
+        ONE_KEY,
+        "string",
+        "Increments an integer by the given amount. Chain keyspaces only.",
+    ),
+    row(
+        "decrby",
+        3,
+        Write(conditional::decrby),
+        ONE_KEY,
+        "string",
+        "Decrements an integer by the given amount. Chain keyspaces only.",
+    ),
+    row("setex", 4, Write(ttl::setex), ONE_KEY, "string", "Sets a value with a TTL in seconds."),
+    row("psetex", 4, Write(ttl::setex), ONE_KEY, "string", "Sets a value with a TTL in milliseconds."),
     row(
         "expire",
         -3,
         ReadThenWrite(ttl::expire),
         ONE_KEY,
         "generic",
-        "Says anew how many seconds a value lasts; deletes it if none. Refused while a key has several values (siblings).",
+        "Sets a key's TTL in seconds, or deletes the key if the TTL is not positive. Rejected while the key has \
+         siblings.",
     ),
-    row("pexpire", -3, ReadThenWrite(ttl::pexpire), ONE_KEY, "generic", "As EXPIRE, in milliseconds."),
-    row("expireat", -3, ReadThenWrite(ttl::expireat), ONE_KEY, "generic", "As EXPIRE, in seconds since 1970."),
-    row("pexpireat", -3, ReadThenWrite(ttl::pexpireat), ONE_KEY, "generic", "As EXPIRE, in milliseconds since 1970."),
+    row("pexpire", -3, ReadThenWrite(ttl::pexpire), ONE_KEY, "generic", "Like EXPIRE, in milliseconds."),
+    row(
+        "expireat",
+        -3,
+        ReadThenWrite(ttl::expireat),
+        ONE_KEY,
+        "generic",
+        "Like EXPIRE, with a Unix timestamp in seconds.",
+    ),
+    row(
+        "pexpireat",
+        -3,
+        ReadThenWrite(ttl::pexpireat),
+        ONE_KEY,
+        "generic",
+        "Like EXPIRE, with a Unix timestamp in milliseconds.",
+    ),
     row(
         "persist",
         2,
         ReadThenWrite(ttl::persist),
         ONE_KEY,
         "generic",
-        "Lets a value last for ever after all. Refused while a key has several values (siblings), unless the newest has no end.",
+        "Removes a key's TTL. Rejected while the key has siblings, unless the newest has no TTL.",
     ),
-    row("ttl", 2, Read(ttl::ttl), ONE_KEY, "generic", "How many seconds a value lasts: -1 for ever, -2 if none."),
-    row("pttl", 2, Read(ttl::pttl), ONE_KEY, "generic", "As TTL, in milliseconds."),
+    row(
+        "ttl",
+        2,
+        Read(ttl::ttl),
+        ONE_KEY,
+        "generic",
+        "Returns a key's remaining TTL in seconds: -1 if it has no TTL, -2 if it does not exist.",
+    ),
+    row("pttl", 2, Read(ttl::pttl), ONE_KEY, "generic", "Like TTL, in milliseconds."),
     row(
         "q.get",
         -2,
@@ -136,7 +209,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Write(conditional::cas),
         ONE_KEY,
         "quorate",
-        "Stores a value where the key holds nothing, this value, or what this version left: NIL|value|VALUE v|VERSION v new [ID client seq]. 1 if so, else 0; chains only.",
+        "Compare-and-set. Sets a value if the key is missing, or has the given value or version: NIL|value|VALUE \
+         v|VERSION v new [ID client seq]. Returns 1 if set, otherwise 0. Chain keyspaces only.",
     ),
     row(
         "q.register",
@@ -144,7 +218,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::register),
         NO_KEY,
         "quorate",
-        "Returns a client's name: with ID name sequence chains carry a write out once, however often and wherever it is sent.",
+        "Returns a new client id. In chain keyspaces, a write with ID client seq is applied at most once, even if \
+         it is retried on other nodes.",
     ),
     row(
         "q.siblings",
@@ -152,7 +227,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_siblings),
         ONE_KEY,
         "quorate",
-        "Returns every value of a key that nobody has merged; options as for Q.GET.",
+        "Returns all concurrent values (siblings) of a key. Takes the options of Q.GET.",
     ),
     row(
         "q.version",
@@ -160,7 +235,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_version),
         ONE_KEY,
         "quorate",
-        "Returns the version of what a key holds, or of its deletion; options as for Q.GET.",
+        "Returns the version of a key's value or deletion. Takes the options of Q.GET.",
     ),
     row(
         "q.held",
@@ -168,7 +243,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_held),
         ONE_KEY,
         "quorate",
-        "Tells what this node's own copy holds of a key, without its values: for `quorate key explain`.",
+        "Describes this node's own replica of a key, without the values. Used by `quorate key explain`.",
     ),
     row(
         "q.missed",
@@ -176,7 +251,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_missed),
         ONE_KEY,
         "quorate",
-        "Names the homes that have missed something of a key and will be brought it by this node: for `quorate key explain`.",
+        "Lists the replicas for which this node holds a hint for the key. Used by `quorate key explain`.",
     ),
     row(
         "q.waitsync",
@@ -184,7 +259,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(data::q_waitsync),
         ONE_KEY,
         "quorate",
-        "Returns the version of what a key holds once every home has it, or an error after so many milliseconds.",
+        "Waits until every replica has a key's current version and returns it, or fails after the given number of \
+         milliseconds.",
     ),
     row(
         "q.explain",
@@ -192,7 +268,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Read(explain::explain),
         ONE_KEY,
         "quorate",
-        "Tells where a key lives and what is promised of it.",
+        "Returns a key's placement and consistency guarantees.",
     ),
     row(
         "q.consistency",
@@ -200,7 +276,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(connection::consistency),
         NO_KEY,
         "quorate",
-        "Tells or chooses the levels of this connection's requests that name none; a level, keyspace, or how many copies: [l] | [READ l] [WRITE l].",
+        "Returns or sets this connection's default consistency levels, each a level name, 'keyspace' or a number of \
+         replicas: [l] | [READ l] [WRITE l].",
     ),
     row(
         "q.session",
@@ -208,7 +285,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Connection(connection::session),
         NO_KEY,
         "quorate",
-        "Reads never go back behind what was read and written; returns a token to go on elsewhere: [TOKEN t].",
+        "Enables monotonic reads and read-your-writes on this connection. Returns a token with which another \
+         connection can resume the session: [TOKEN t].",
     ),
     row(
         "q.repair",
@@ -216,7 +294,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::repair),
         NO_KEY,
         "quorate",
-        "Compares this node's copies with every other member's now; `quorate cluster repair` asks all and waits.",
+        "Starts anti-entropy between this node and every other member. `quorate cluster repair` runs this on all \
+         nodes and waits.",
     ),
     row(
         "q.cluster",
@@ -232,7 +311,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::epoch),
         NO_KEY,
         "quorate",
-        "How many changes of the cluster this node knows; NEXT has the members decide on one that alters nothing: [NEXT].",
+        "Returns the latest configuration epoch known to this node. NEXT also proposes a no-op configuration \
+         change: [NEXT].",
     ),
     row(
         "q.admit",
@@ -240,7 +320,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::admit),
         NO_KEY,
         "quorate",
-        "Lets the node of that name in, which asks for a place: `quorate cluster add` and `replace` do, and wait.",
+        "Admits the named node, which must have sent a join request. `quorate cluster add` and `replace` run this \
+         and wait.",
     ),
     row(
         "q.recover",
@@ -248,7 +329,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::recover),
         NO_KEY,
         "quorate",
-        "Goes on after more was lost than any promise covers: ALONE|COPIES. `quorate cluster recover` does both, in their order.",
+        "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES. `quorate cluster recover` \
+         runs both steps in order.",
     ),
     row(
         "q.rejoin",
@@ -256,7 +338,8 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::rejoin),
         NO_KEY,
         "quorate",
-        "Has this node, which is called so and is refused, set its data aside and ask for its place: `quorate cluster replace` does.",
+        "Makes this node, which must have the given name and be fenced, set its data aside and request readmission. \
+         Used by `quorate cluster replace`.",
     ),
     row(
         "q.remove",
@@ -264,9 +347,10 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::remove),
         NO_KEY,
         "quorate",
-        "Lets a member go once others keep what it keeps: name [LOST]. LOST is refused for a running member. `quorate cluster remove` does, and waits.",
+        "Removes a member once its data has moved to other members: name [LOST]. LOST is refused for a running \
+         member. `quorate cluster remove` runs this and waits.",
     ),
-    row("ping", -1, Answer(server::ping), NO_KEY, "connection", "Answers PONG, or its argument."),
+    row("ping", -1, Answer(server::ping), NO_KEY, "connection", "Returns PONG, or its argument."),
     row("echo", 2, Answer(server::echo), NO_KEY, "connection", "Returns its argument."),
     row(
         "hello",
@@ -274,25 +358,39 @@ pub(super) static COMMANDS: &[Command] = &[
         Greeting(connection::hello),
         NO_KEY,
         "connection",
-        "Chooses the protocol: [2|3 [AUTH name password] [SETNAME name]].",
+        "Selects the protocol version: [2|3 [AUTH name password] [SETNAME name]].",
     ),
     row("auth", -2, Greeting(connection::auth), NO_KEY, "connection", "Authenticates the connection."),
     row("quit", -1, Greeting(connection::quit), NO_KEY, "connection", "Closes the connection."),
-    row("reset", 1, Greeting(connection::reset), NO_KEY, "connection", "Makes the connection as new."),
-    row("client", -2, Connection(connection::client), NO_KEY, "connection", "Tells of and names this connection."),
-    row("select", 2, Answer(server::select), NO_KEY, "connection", "Takes 0, the only database."),
-    row("readonly", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted: every node answers for every key."),
-    row("readwrite", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted: every node answers for every key."),
-    row("asking", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted: every node answers for every key."),
-    row("info", -1, Answer(server::info), NO_KEY, "server", "Tells of this node."),
-    row("command", -1, Answer(command), NO_KEY, "server", "Tells of the commands: [COUNT | LIST | DOCS | INFO]."),
+    row("reset", 1, Greeting(connection::reset), NO_KEY, "connection", "Resets the connection to its initial state."),
+    row("client", -2, Connection(connection::client), NO_KEY, "connection", "Inspects and configures this connection."),
+    row("select", 2, Answer(server::select), NO_KEY, "connection", "Accepts only 0, the only database."),
+    row("readonly", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted and ignored: every node serves every key."),
+    row(
+        "readwrite",
+        1,
+        Answer(server::accept),
+        NO_KEY,
+        "cluster",
+        "Accepted and ignored: every node serves every key.",
+    ),
+    row("asking", 1, Answer(server::accept), NO_KEY, "cluster", "Accepted and ignored: every node serves every key."),
+    row("info", -1, Answer(server::info), NO_KEY, "server", "Returns information and statistics about this node."),
+    row(
+        "command",
+        -1,
+        Answer(command),
+        NO_KEY,
+        "server",
+        "Describes the supported commands: [COUNT | LIST | DOCS | INFO].",
+    ),
     row(
         "config",
         -2,
         Answer(server::config),
         NO_KEY,
         "server",
-        "GET tells a few settings; the rest is in quorate.toml.",
+        "CONFIG GET returns a few settings. All configuration is done in quorate.toml.",
     ),
     row(
         "scan",
@@ -300,17 +398,33 @@ pub(super) static COMMANDS: &[Command] = &[
         Answer(server::scan),
         NO_KEY,
         "generic",
-        "Lists the keys in this node's replicas, a page at a time: cursor [MATCH pattern] [COUNT count] [TYPE type]; OWN: each key at one node of the cluster. TRYAGAIN while a replica is not in sync.",
+        "Lists the keys in this node's replicas, a page at a time: cursor [MATCH pattern] [COUNT count] [TYPE \
+         type]. With OWN, each key is listed by only one node of the cluster. Returns TRYAGAIN while a replica is \
+         not in sync.",
     ),
-    row("dbsize", 1, Answer(server::dbsize), NO_KEY, "server", "How many keys with a value this node holds."),
-    row("time", 1, Answer(server::time), NO_KEY, "server", "This node's calendar clock."),
-    row("cluster", -2, Answer(cluster::cluster), NO_KEY, "cluster", "Tells where keys live."),
+    row(
+        "dbsize",
+        1,
+        Answer(server::dbsize),
+        NO_KEY,
+        "server",
+        "Returns the number of keys with a value stored on this node.",
+    ),
+    row("time", 1, Answer(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
+    row(
+        "cluster",
+        -2,
+        Answer(cluster::cluster),
+        NO_KEY,
+        "cluster",
+        "Describes the cluster topology and key placement.",
+    ),
 ];
 
-/// The longest name.
+/// Length of the longest command name.
 const NAME_BYTES_MAX: usize = 13;
 
-/// The command of that name, in any case.
+/// Looks up a command by name, ignoring case.
 pub(super) fn lookup(name: &[u8]) -> Option<&'static Command> {
     let mut lower = [0; NAME_BYTES_MAX];
     let lower = lower.get_mut(..name.len())?;
@@ -320,7 +434,7 @@ pub(super) fn lookup(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name.as_bytes() == lower)
 }
 
-/// `COMMAND`: the table, told to whoever asks for it.
+/// Handles `COMMAND`, which describes the entries of the table.
 fn command(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let named =
         |from: usize| (from..request.len()).map(|at| lookup(request.arg(at))).collect::<Vec<Option<&Command>>>();
@@ -348,12 +462,12 @@ fn command(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
         }
         other => {
             let shown = other.escape_ascii();
-            exchange.error(format_args!("ERR unknown subcommand '{shown}'; there are COUNT, LIST, DOCS, INFO"));
+            exchange.error(format_args!("ERR unknown subcommand '{shown}'; supported: COUNT, LIST, DOCS, INFO"));
         }
     }
 }
 
-/// A row of `COMMAND`, in the ten columns of Redis 7.
+/// Writes one entry of the `COMMAND` reply, with the ten fields of Redis 7.
 fn command_row(writer: &mut Writer<'_>, row: Option<&Command>) {
     let Some(command) = row else { return writer.null() };
     writer.array(10);
@@ -388,8 +502,12 @@ mod tests {
         for command in COMMANDS {
             assert!(command.name.len() <= NAME_BYTES_MAX);
             let found = lookup(command.name.to_ascii_uppercase().as_bytes()).unwrap();
-            assert!(std::ptr::eq(found, command), "{} stands twice", command.name);
-            assert!(instead_of(command.name.as_bytes()).is_none(), "{} is both there and not", command.name);
+            assert!(std::ptr::eq(found, command), "{} is listed twice", command.name);
+            assert!(
+                instead_of(command.name.as_bytes()).is_none(),
+                "{} is listed as both supported and unsupported",
+                command.name
+            );
             assert_eq!(command.action.access().is_some(), command.keys != NO_KEY, "{}", command.name);
         }
         for unknown in [&b""[..], b"ge", b"gett", b"get\0", b"q.case", b"a very long name indeed", b"\xff"] {
@@ -397,12 +515,13 @@ mod tests {
         }
     }
 
-    /// `QUORATE_WRITE_DOCS=1 cargo test -p quorate-runtime --lib commands` writes the page anew.
+    /// To regenerate the page, run `QUORATE_WRITE_DOCS=1 cargo test -p quorate-runtime --lib commands`.
     #[test]
     fn the_page_of_commands_says_what_the_table_says() {
         let mut page = String::from(
-            "# Commands\n\nWhat a node answers on its client port, in the protocol of Redis. `COMMAND DOCS` says the same. What the levels mean, \
-             and\nsessions, regions and siblings: [the runtime](../README.md).\n",
+            "# Commands\n\nThe commands that a node accepts on its client port, using the Redis protocol. `COMMAND \
+             DOCS` returns the same descriptions.\nFor consistency levels, sessions, regions and siblings, see [the \
+             runtime](../README.md).\n",
         );
         for group in ["string", "generic", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| | |\n|---|---|\n"));
@@ -415,10 +534,10 @@ mod tests {
         assert!(COMMANDS.iter().all(|command| page.contains(&format!("`{}`", command.name.to_uppercase()))));
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
         if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
-            std::fs::write(&path, &page).expect("the page can be written");
+            std::fs::write(&path, &page).expect("commands.md is writable");
         }
-        let stands = std::fs::read_to_string(&path).expect("the page is there");
-        assert!(stands == page, "commands.md says something else: QUORATE_WRITE_DOCS=1 writes it anew");
+        let stands = std::fs::read_to_string(&path).expect("commands.md exists");
+        assert!(stands == page, "commands.md is out of date; regenerate it with QUORATE_WRITE_DOCS=1");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! `Q.CLUSTER`: how the cluster fares, for whoever has the client port and no other. From what this node knows; nobody is asked.
+//! `Q.CLUSTER`: reports cluster health to clients that can reach only the client port. It uses this node's local state
+//! and contacts no other node.
 
 use crate::observe::health::{Health, PartitionHealth};
 use crate::peer::PeerState;
@@ -9,7 +10,7 @@ use crate::view::{ClusterView, MemberView};
 use quorate_core::types::keyspace::{Keyspace, Levels, Regional};
 use std::rc::Rc;
 
-/// `Q.CLUSTER`.
+/// Handles `Q.CLUSTER`.
 pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let (view, health, leader) = (cluster.view(), cluster.metrics.health(), cluster.metrics.copies().leader);
@@ -51,7 +52,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_
     });
 }
 
-/// A lower bound on the replicas that hold a write acknowledged at the keyspace's default level.
+/// Returns a lower bound on the number of replicas that hold a write acknowledged at the keyspace's default level.
 fn write_quorum(keyspace: &Keyspace) -> u8 {
     match (keyspace.rules().levels, keyspace.level) {
         (Levels::Majority, _) => keyspace.n / 2 + 1,
@@ -65,7 +66,7 @@ fn write_quorum(keyspace: &Keyspace) -> u8 {
 
 fn member(writer: &mut Writer<'_>, member: &MemberView, view: &ClusterView, health: &Health) {
     let MemberView { id, name, host, port, .. } = member;
-    // The page of health is about the others: this node is there.
+    // `health` lists only the other members; this node is always up.
     let other = health.members.iter().find(|other| other.name == *name);
     let state = other.map_or(PeerState::Up, |other| other.way.state).label();
     writer.map(6);

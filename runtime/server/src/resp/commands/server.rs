@@ -1,4 +1,4 @@
-//! Commands that tell of the node: answered at once, from what the [`Endpoint`] knows.
+//! Server and administration commands. Most are answered immediately from the state in the [`Endpoint`].
 
 use crate::peer::PeerFigures;
 use crate::resp::decode::Request;
@@ -15,7 +15,7 @@ use quorate_core::types::id::ClientId;
 use std::fmt::Write;
 use std::rc::Rc;
 
-/// `PING`.
+/// Handles `PING`.
 pub(super) fn ping(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     if request.len() > 2 {
         return exchange.error("ERR wrong number of arguments for 'ping' command");
@@ -26,31 +26,32 @@ pub(super) fn ping(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<
     });
 }
 
-/// `ECHO`.
+/// Handles `ECHO`.
 pub(super) fn echo(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     exchange.reply(|writer| writer.bulk(request.arg(1)));
 }
 
-/// `SELECT`.
+/// Handles `SELECT`.
 pub(super) fn select(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     if request.arg(1) == b"0" {
         exchange.reply(|writer| writer.ok());
     } else {
-        exchange.error("ERR DB index is out of range: there is one database, 0");
+        exchange.error("ERR DB index is out of range: only database 0 exists");
     }
 }
 
-/// `READONLY`, `READWRITE` and `ASKING`: there is nothing to do for them.
+/// Handles `READONLY`, `READWRITE` and `ASKING`, which have no effect here.
 pub(super) fn accept(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     exchange.reply(|writer| writer.ok());
 }
 
-/// `Q.EPOCH`. Whoever asks again after `NEXT` sees whether the cluster still decides.
+/// Handles `Q.EPOCH`. By polling after `NEXT`, a client can see whether the cluster still commits configuration
+/// changes.
 pub(super) fn epoch(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     match (request.len(), request.arg_if(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
         (1, _) => {}
         (2, Some(b"next")) => {
-            // Something else that waits to be decided will do as well.
+            // A proposal that is already pending advances the epoch too, so keep it.
             exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing);
         }
         _ => return exchange.error("ERR syntax error: Q.EPOCH [NEXT]"),
@@ -59,7 +60,7 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request
     exchange.reply(|writer| writer.integer(i64::try_from(epoch).unwrap_or(i64::MAX)));
 }
 
-/// `SCAN`.
+/// Handles `SCAN`.
 pub(super) fn scan(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) {
     match wanted_keys(request) {
         Ok(wanted) => exchange.ask_host(turn, request, CallRequest::Keys(wanted)),
@@ -84,7 +85,7 @@ fn wanted_keys(request: &Request<'_>) -> Result<Wanted, &'static str> {
                     number(count).filter(|count| *count > 0).ok_or("ERR value is not an integer or out of range")?;
                 wanted.count = count.min(KEYS_MAX) as usize;
             }
-            // There are no others.
+            // All values are strings, so any other type matches nothing.
             (b"type", Some(kind)) if kind.eq_ignore_ascii_case(b"string") => {}
             (b"type", Some(_)) => wanted.pattern = Bytes::new(),
             _ => return Err("ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN]"),
@@ -94,35 +95,35 @@ fn wanted_keys(request: &Request<'_>) -> Result<Wanted, &'static str> {
     Ok(wanted)
 }
 
-/// Keys in one answer, whatever `COUNT` says.
+/// Maximum number of keys per `SCAN` reply, regardless of `COUNT`.
 const KEYS_MAX: u64 = 10_000;
 
-/// `Q.REGISTER`.
+/// Handles `Q.REGISTER`.
 pub(super) fn register(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     let last = &exchange.endpoint.last_client;
     let next = last.get().map(|last| ClientId { number: last.number + 1, ..last });
     last.set(next);
     match next {
         Some(client) => exchange.reply(|writer| writer.bulk(client.to_string().as_bytes())),
-        None => exchange.error("LOADING this node has no identity yet; ask another member"),
+        None => exchange.error("LOADING this node has no identity yet; use another member"),
     }
 }
 
-/// `Q.ADMIT`.
+/// Handles `Q.ADMIT`.
 pub(super) fn admit(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let name = String::from_utf8_lossy(request.arg(1)).into_owned();
     let change = cluster.admitting(&name).ok_or_else(|| {
         let name = name.escape_debug();
         format!(
-            "nobody called '{name}' asks for a place: start it, without cluster.bootstrap. If it runs and says that it stays \
-             out, add its admin port to --admin"
+            "no node named '{name}' is waiting for admission; start it without cluster.bootstrap. If it is running \
+             and reports that it is fenced, add its admin address to --admin"
         )
     });
     propose(exchange, &cluster, change);
 }
 
-/// `Q.REJOIN`.
+/// Handles `Q.REJOIN`.
 pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     match exchange.endpoint.cluster.rejoin(&String::from_utf8_lossy(request.arg(1))) {
         Ok(()) => exchange.reply(|writer| writer.ok()),
@@ -130,7 +131,7 @@ pub(super) fn rejoin(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
     }
 }
 
-/// `Q.REMOVE`.
+/// Handles `Q.REMOVE`.
 pub(super) fn remove(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let is_lost = match (request.len(), request.len() > 2 && request.arg(2).eq_ignore_ascii_case(b"lost")) {
@@ -142,27 +143,27 @@ pub(super) fn remove(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
     propose(exchange, &cluster, cluster.removing(&name, is_lost));
 }
 
-/// `Q.RECOVER`.
+/// Handles `Q.RECOVER`.
 pub(super) fn recover(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let change = match &request.arg(1).to_ascii_lowercase()[..] {
         b"alone" if cluster.metrics.copies().leader.is_some() => {
-            Err("the members decide by themselves: nothing is lost".to_owned())
+            Err("the cluster has a leader and can still commit changes; forced recovery is not needed".to_owned())
         }
-        b"alone" => cluster.recovering(false).ok_or_else(|| "this node is no member".to_owned()),
-        b"copies" => cluster.recovering(true).ok_or_else(|| "no copy waits for what is lost".to_owned()),
+        b"alone" => cluster.recovering(false).ok_or_else(|| "this node is not a member".to_owned()),
+        b"copies" => cluster.recovering(true).ok_or_else(|| "no replica is waiting for lost data".to_owned()),
         _ => Err("syntax error: Q.RECOVER ALONE|COPIES".to_owned()),
     };
     propose(exchange, &cluster, change);
 }
 
-/// The cluster is to decide something; what came of it is seen in what the cluster is.
+/// Proposes a configuration change. `OK` only means that it was submitted; the outcome shows in the cluster state.
 fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, String>) {
-    // A restarted node waits for a majority of the members, which forced recovery does without.
+    // A restarted node normally waits for a majority of the members, but forced recovery must work without one.
     let is_forced = matches!(change, Ok(Change::Alone(_))) && cluster.standing() == Standing::Returning;
     match change {
         _ if !cluster.figures().is_ready && !is_forced => {
-            exchange.error("ERR this node does not count yet; ask another member");
+            exchange.error("ERR this node is not serving yet; use another member");
         }
         Ok(change) => {
             exchange.endpoint.proposes.replace(Some(change));
@@ -172,26 +173,26 @@ fn propose(exchange: &mut Exchange, cluster: &Cluster, change: Result<Change, St
     }
 }
 
-/// `Q.REPAIR`.
+/// Handles `Q.REPAIR`.
 pub(super) fn repair(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     exchange.endpoint.wants_comparison.set(true);
     exchange.reply(|writer| writer.ok());
 }
 
-/// `INFO`.
+/// Handles `INFO`.
 pub(super) fn info(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     let sections: Vec<_> = (1..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
     let text = info_text(&exchange.endpoint, &sections);
     exchange.reply(|writer| writer.text(&text));
 }
 
-/// `DBSIZE`.
+/// Handles `DBSIZE`.
 pub(super) fn dbsize(exchange: &mut Exchange, _: &mut Turn<'_>, _: &Request<'_>) {
     let keys = exchange.endpoint.cluster.figures().keys;
     exchange.reply(|writer| writer.integer(i64::try_from(keys).unwrap_or(i64::MAX)));
 }
 
-/// `TIME`.
+/// Handles `TIME`.
 pub(super) fn time(exchange: &mut Exchange, turn: &mut Turn<'_>, _: &Request<'_>) {
     let micros = turn.now.wall.as_micros();
     exchange.reply(|writer| {
@@ -201,7 +202,7 @@ pub(super) fn time(exchange: &mut Exchange, turn: &mut Turn<'_>, _: &Request<'_>
     });
 }
 
-/// `CONFIG`.
+/// Handles `CONFIG`.
 pub(super) fn config(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Request<'_>) {
     match &request.arg(1).to_ascii_lowercase()[..] {
         b"get" if request.len() >= 3 => {
@@ -219,16 +220,16 @@ pub(super) fn config(exchange: &mut Exchange, _: &mut Turn<'_>, request: &Reques
         }
         b"get" => exchange.error("ERR wrong number of arguments for 'config|get' command"),
         b"set" | b"rewrite" => {
-            exchange.error("ERR settings are read once, from quorate.toml; change it there and restart the node");
+            exchange.error("ERR settings cannot be changed with CONFIG; edit quorate.toml and restart the node");
         }
         other => {
             let shown = other.escape_ascii();
-            exchange.error(format_args!("ERR unknown subcommand '{shown}'; there is CONFIG GET"));
+            exchange.error(format_args!("ERR unknown subcommand '{shown}'; only CONFIG GET is supported"));
         }
     }
 }
 
-/// What tools ask `CONFIG GET` for.
+/// Returns the settings that Redis tools commonly request with `CONFIG GET`.
 fn settings(endpoint: &Endpoint) -> Vec<(&'static str, String)> {
     vec![
         ("appendonly", "yes".to_owned()),
@@ -242,7 +243,7 @@ fn settings(endpoint: &Endpoint) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// The text of `INFO`: all sections, or those named.
+/// Returns the text of `INFO`: the named sections, or all of them.
 fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
     let (cluster, view) = (&endpoint.cluster, endpoint.cluster.view());
     let Figures { keys, uptime_seconds, is_ready } = cluster.figures();
@@ -318,4 +319,4 @@ fn info_text(endpoint: &Endpoint, sections: &[Vec<u8>]) -> String {
     text
 }
 
-const STRING: &str = "a String takes all that is written to it";
+const STRING: &str = "writing to a String cannot fail";

@@ -1,4 +1,4 @@
-//! A command over one key: one request of the node.
+//! Single-key commands, each of which becomes one request to the node.
 
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
@@ -11,7 +11,7 @@ use quorate_core::io::input::{ClientRequest, Command};
 use quorate_core::types::id::{Key, KeyLength};
 use quorate_core::types::keyspace::Consistency;
 
-/// A command over one key.
+/// A command on one key.
 pub(super) struct Single {
     pub(super) op: Op,
     pub(super) shape: Shape,
@@ -39,14 +39,14 @@ impl Single {
         let writes = matches!(command, Command::Put { .. } | Command::Delete { .. });
         reply.key = (tells || has_siblings || writes || exchange.contexts.is_session).then(|| key.clone());
         if let Command::Put { value, .. } = &command {
-            // Should nobody know what became of it, it is named by what it wrote.
+            // If the outcome is indeterminate, the retry token is computed from this value.
             reply.value = Some(value.clone());
         }
         exchange.send(turn, reply, ClientRequest { id, key, timeout, consistency, command });
     }
 }
 
-/// Reads one key for what the shape tells of it.
+/// Reads one key and replies in the given shape.
 pub(super) fn read(
     exchange: &mut Exchange,
     turn: &mut Turn<'_>,
@@ -60,7 +60,7 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Deletes one key, and says whether it was there.
+/// Deletes one key and replies whether it existed.
 pub(super) fn delete(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let reads = vec![(key(request.own(1))?, Command::Get { context: None, newest_only: false })];
     let reply = exchange.pending(Op::Get, Shape::Joined, Asked::new(None, Consistency::Keyspace, true), request);

@@ -1,7 +1,7 @@
-//! Commands over when values end, and the words for that in others.
+//! TTL commands, and parsing of the options of `SET`.
 //!
-//! Clients say it as a span or as a time on the calendar; the node knows spans alone, and reckons from its own clock when the
-//! write has its place. A time that has passed already means deletion, as Redis has it.
+//! Clients give an expiry as a duration or as a Unix timestamp. The node accepts only durations, which it counts on its
+//! own clock from the moment the write is ordered. As in Redis, an expiry in the past deletes the key.
 
 use super::single_key::{Single, delete, key, read};
 use crate::observe::metrics::Op;
@@ -16,11 +16,11 @@ use quorate_core::types::time::{Duration, Now};
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_MILLI: i64 = 1_000;
 
-/// How a number says when a value ends.
+/// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug)]
 struct Unit {
     micros: i64,
-    /// Since 1970, not from now on.
+    /// Whether the argument is a Unix timestamp rather than a duration.
     is_absolute: bool,
 }
 
@@ -30,7 +30,7 @@ impl Unit {
     const AT_SECONDS: Self = Self { is_absolute: true, ..Self::SECONDS };
     const AT_MILLIS: Self = Self { is_absolute: true, ..Self::MILLIS };
 
-    /// How long that is from now on; `None` if it is over.
+    /// Parses `number` as the remaining TTL. Returns `None` if the expiry is not in the future.
     fn span(self, number: &[u8], now: Now, command: &str) -> Result<Option<Duration>, String> {
         let text = std::str::from_utf8(number).ok();
         let count: i64 = text
@@ -47,17 +47,17 @@ fn invalid(command: &str) -> String {
     format!("ERR invalid expire time in '{command}' command")
 }
 
-/// What stands behind the value of a `SET`.
+/// The options that follow the value in a `SET`.
 pub(super) struct SetOptions {
-    /// How long the value lasts; `None` if that is over already.
+    /// The value's lifetime; `None` if its expiry is already in the past.
     pub(super) lasts: Option<Lifetime>,
-    /// What has to be there.
+    /// The condition on the current value.
     pub(super) when: Condition,
-    /// Whether the value before is to be returned.
+    /// Whether to return the previous value.
     pub(super) tells: bool,
 }
 
-/// The options of a `SET`, in any order.
+/// Parses the options of a `SET`, which may be in any order.
 pub(super) fn of_set(request: &Request<'_>, now: Now) -> Result<SetOptions, String> {
     let mut lasts = None;
     let (mut when, mut tells) = (Condition::Always, false);
@@ -92,7 +92,7 @@ pub(super) fn of_set(request: &Request<'_>, now: Now) -> Result<SetOptions, Stri
             other => return Err(refused(other)),
         };
         let number = request.arg_if(at + 1).filter(|_| lasts.is_none()).ok_or("ERR syntax error")?;
-        // A time that has passed is taken, a span of nothing is not.
+        // A timestamp in the past is accepted, but a duration that is not positive is an error.
         let span = match unit.span(number, now, "set")? {
             Some(span) => Some(Lifetime::For(span)),
             None if unit.is_absolute && !number.starts_with(b"-") && number != b"0" => None,
@@ -103,23 +103,25 @@ pub(super) fn of_set(request: &Request<'_>, now: Now) -> Result<SetOptions, Stri
     let lasts = lasts.unwrap_or(Some(Lifetime::Forever));
     if (tells || when != Condition::Always) && lasts != Some(Lifetime::Forever) {
         return Err(
-            "ERR a SET with a condition or GET is for keys of chains, whose values do not end by themselves".to_owned()
+            "ERR SET with a condition or GET works only in chain keyspaces, which do not support a TTL".to_owned()
         );
     }
     Ok(SetOptions { lasts, when, tells })
 }
 
-/// Why a `SET` with this option is refused, and what would do.
+/// Returns the error for an unsupported `SET` option, with an alternative if there is one.
 fn refused(option: &[u8]) -> String {
     let shown = option.escape_ascii().to_string().to_uppercase();
     match option {
-        b"ifne" => "ERR SET has NX, XX and IFEQ; for more read with GET and use Q.CAS".to_owned(),
-        b"level" | b"w" | b"ctx" | b"id" | b"meta" => format!("ERR SET does not take {shown}; use Q.PUT"),
+        b"ifne" => {
+            "ERR SET supports only the conditions NX, XX and IFEQ; for others, read with GET and use Q.CAS".to_owned()
+        }
+        b"level" | b"w" | b"ctx" | b"id" | b"meta" => format!("ERR SET does not support {shown}; use Q.PUT"),
         _ => "ERR syntax error".to_owned(),
     }
 }
 
-/// `SETEX` and `PSETEX`.
+/// Handles `SETEX` and `PSETEX`.
 pub(super) fn setex(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     let is_millis = request.arg(0).len() == b"psetex".len();
     let (unit, name) = if is_millis { (Unit::MILLIS, "psetex") } else { (Unit::SECONDS, "setex") };
@@ -130,22 +132,22 @@ pub(super) fn setex(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Requ
     Ok(())
 }
 
-/// `EXPIRE`.
+/// Handles `EXPIRE`.
 pub(super) fn expire(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     after(exchange, turn, request, Unit::SECONDS)
 }
 
-/// `PEXPIRE`.
+/// Handles `PEXPIRE`.
 pub(super) fn pexpire(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     after(exchange, turn, request, Unit::MILLIS)
 }
 
-/// `EXPIREAT`.
+/// Handles `EXPIREAT`.
 pub(super) fn expireat(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     after(exchange, turn, request, Unit::AT_SECONDS)
 }
 
-/// `PEXPIREAT`.
+/// Handles `PEXPIREAT`.
 pub(super) fn pexpireat(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     after(exchange, turn, request, Unit::AT_MILLIS)
 }
@@ -154,7 +156,10 @@ fn after(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, un
     let name = request.arg(0).to_ascii_lowercase().escape_ascii().to_string();
     if let Some(condition) = request.arg_if(3) {
         let shown = condition.escape_ascii().to_string().to_uppercase();
-        return Err(format!("ERR {} {shown} is a conditional write; read with PTTL first", name.to_uppercase()));
+        return Err(format!(
+            "ERR {} {shown} is a conditional write, which is not supported; check with PTTL first",
+            name.to_uppercase()
+        ));
     }
     match unit.span(request.arg(2), turn.now, &name)? {
         Some(span) => anew(exchange, turn, request, Some(span)),
@@ -162,7 +167,7 @@ fn after(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>, un
     }
 }
 
-/// `PERSIST`.
+/// Handles `PERSIST`.
 pub(super) fn persist(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     anew(exchange, turn, request, None)
 }
@@ -179,12 +184,12 @@ fn anew(
     Ok(())
 }
 
-/// `TTL`.
+/// Handles `TTL`.
 pub(super) fn ttl(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     read(exchange, turn, Shape::Seconds, request)
 }
 
-/// `PTTL`.
+/// Handles `PTTL`.
 pub(super) fn pttl(exchange: &mut Exchange, turn: &mut Turn<'_>, request: &Request<'_>) -> Result<(), String> {
     read(exchange, turn, Shape::Millis, request)
 }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 const OPEN: Bounds = Bounds { frame_bytes_max: (1 << 20) + (64 << 10), args_max: 2_048, skip_bytes_max: 2 << 20 };
 const STRANGER: Bounds = Bounds { frame_bytes_max: 16 << 10, args_max: 8, skip_bytes_max: 0 };
 
-/// All requests of a stream and how it ends, with the bytes coming in pieces of at most `step`.
+/// Decodes a stream that arrives in chunks of at most `step` bytes. Returns all requests and the final state.
 fn decode(stream: &[u8], step: usize, bounds: Bounds) -> (Vec<Vec<Vec<u8>>>, Result<Progress, Malformed>) {
     let mut decoder = Decoder::default();
     let (mut requests, mut begin, mut come) = (Vec::new(), 0, 0);
@@ -24,8 +24,11 @@ fn decode(stream: &[u8], step: usize, bounds: Bounds) -> (Vec<Vec<Vec<u8>>>, Res
             }
             Ok(progress) if come == stream.len() => return (requests, Ok(progress)),
             Ok(Progress::Incomplete { bytes_needed }) => {
-                assert!(bytes_needed > come - begin, "asks for bytes that are there");
-                assert!(bytes_needed <= bounds.frame_bytes_max.max(INLINE_BYTES_MAX), "asks for more than it takes");
+                assert!(bytes_needed > come - begin, "the decoder asks for bytes that have already arrived");
+                assert!(
+                    bytes_needed <= bounds.frame_bytes_max.max(INLINE_BYTES_MAX),
+                    "the decoder asks for more bytes than its limit allows"
+                );
                 come = stream.len().min(come + step);
             }
             Err(malformed) => return (requests, Err(malformed)),
@@ -58,7 +61,7 @@ fn requests_are_split_into_their_arguments() {
         ("set k \"\"\r\n", "set|k|"),
         ("\r\n\r\nPING\r\n", "; ; PING"),
         ("*0\r\n*-1\r\nPING\r\n", "; ; PING"),
-        // A value that looks like a command is a value.
+        // A value that looks like a command is still a value.
         ("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$14\r\n\r\nFLUSHALL\r\n\r\n\r\n", r"SET|k|\r\nFLUSHALL\r\n\r\n"),
         ("GET /index.html\r\n", "GET|/index.html"),
         ("*1\r\n$4\r\nPI", ""),
@@ -86,7 +89,7 @@ fn a_request_that_is_too_long_is_passed_over_wherever_it_is_cut() {
 
 #[test]
 fn what_is_no_request_is_refused_with_a_reason() {
-    let too_long = "Protocol error: request too long, at most 1114112 bytes are taken here";
+    let too_long = "Protocol error: request too long, at most 1114112 bytes are allowed";
     for (stream, expected) in [
         ("*x\r\n", "Protocol error: invalid multibulk length"),
         ("*\r\n", "Protocol error: invalid multibulk length"),
@@ -96,9 +99,9 @@ fn what_is_no_request_is_refused_with_a_reason() {
         ("*+1\r\n", "Protocol error: invalid multibulk length"),
         ("*99999999999999999999\r\n", "Protocol error: invalid multibulk length"),
         ("*00000000000000000000000000000000001\r\n", "Protocol error: invalid multibulk length"),
-        ("*2049\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are taken here"),
-        ("*1048576\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are taken here"),
-        ("*9223372036854775807\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are taken here"),
+        ("*2049\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are allowed"),
+        ("*1048576\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are allowed"),
+        ("*9223372036854775807\r\n", "Protocol error: invalid multibulk length, at most 2048 arguments are allowed"),
         ("*1\r\n*1\r\n*1\r\n", "Protocol error: expected '$', got '*'"),
         ("*1\r\n:4\r\n", "Protocol error: expected '$', got ':'"),
         ("*1\r\n\r\n", r"Protocol error: expected '$', got '\r'"),
@@ -114,9 +117,9 @@ fn what_is_no_request_is_refused_with_a_reason() {
         ("set k \"a\r\n", "Protocol error: unbalanced quotes in request"),
         ("set k 'a\r\n", "Protocol error: unbalanced quotes in request"),
         ("set k \"a\"b\r\n", "Protocol error: unbalanced quotes in request"),
-        ("\u{1}\u{2}", "Protocol error: byte 0x01 begins no request"),
-        ("\u{7f}ELF", "Protocol error: byte 0x7f begins no request"),
-        ("\u{16}\u{3}\u{1}", "this port speaks plain text, not TLS; nothing was executed"),
+        ("\u{1}\u{2}", "Protocol error: a request cannot start with byte 0x01"),
+        ("\u{7f}ELF", "Protocol error: a request cannot start with byte 0x7f"),
+        ("\u{16}\u{3}\u{1}", "this port does not support TLS; nothing was executed"),
         ("POST / HTTP/1.1\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
         ("post /x\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
         ("GET / HTTP/1.1\r\n", "this port speaks the Redis protocol, not HTTP; nothing was executed"),
@@ -142,7 +145,7 @@ fn a_stranger_may_ask_less() {
         ("*9\r\n".to_owned(), false),
         ("*1\r\n$16000\r\n".to_owned(), true),
         ("*1\r\n$16384\r\n".to_owned(), false),
-        // The limit is on the whole request, not on each part.
+        // The limit applies to the whole request, not to each argument.
         (format!("*8\r\n{}", "$4096\r\n".to_owned() + &"x".repeat(4_096) + "\r\n").repeat(1), true),
         (format!("*8\r\n{}", ("$4096\r\n".to_owned() + &"x".repeat(4_096) + "\r\n").repeat(4)), false),
         ("x".repeat(16_383), true),
@@ -151,7 +154,7 @@ fn a_stranger_may_ask_less() {
     ] {
         assert_eq!(decode(stream.as_bytes(), usize::MAX, STRANGER).1.is_ok(), is_ok, "{:.20} ...", stream);
     }
-    assert!(decode("x".repeat(65_536).as_bytes(), 1_000, OPEN).1.is_err(), "no inline command is longer than 64 KiB");
+    assert!(decode("x".repeat(65_536).as_bytes(), 1_000, OPEN).1.is_err(), "inline commands are limited to 64 KiB");
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn what_is_kept_is_copied_unless_it_is_a_quarter_of_its_buffer() {
     }
 }
 
-/// Streams that are nearly requests: their parts, with chance damage.
+/// Generates streams that mix valid requests with fragments and random bytes.
 fn nearly_requests() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
         4 => prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..5).prop_map(|args| {

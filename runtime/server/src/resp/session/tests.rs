@@ -66,12 +66,12 @@ fn at(micros: u64) -> Now {
 
 impl SessionCall {
     fn of_node(&self) -> &ClientRequest {
-        let CallRequest::Node(request) = &self.request else { panic!("nobody lists keys here") };
+        let CallRequest::Node(request) = &self.request else { panic!("these tests make no calls to the host") };
         request
     }
 }
 
-/// A session with a node behind it that is a map and answers when told to.
+/// A session backed by a mock node, which stores keys in a map and responds only when the test says so.
 struct Bench {
     session: Session,
     store: BTreeMap<Bytes, Bytes>,
@@ -93,7 +93,7 @@ impl Bench {
         self.clock += 10;
         at(self.clock)
     }
-    /// Bytes arrive as they do from a socket: into the read buffer, as far as there is room.
+    /// Delivers bytes as a socket would: into the read buffer, as far as it has space.
     fn feed(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() && self.session.wants_input() {
             let buffer = self.session.read_buffer();
@@ -108,7 +108,7 @@ impl Bench {
         let now = self.now();
         self.session.advance(now, &mut self.open);
     }
-    /// The node answers the call at this place among the open ones.
+    /// Makes the mock node respond to the in-flight call at `index`.
     fn answer_one(&mut self, place: usize) {
         let call = self.open.remove(place);
         let (sequence, ClientRequest { key, command, .. }) = (call.sequence, call.of_node().clone());
@@ -168,7 +168,7 @@ impl Bench {
         }
         String::from_utf8_lossy(&written).into_owned()
     }
-    /// What a line typed by hand is answered, line ends shown as spaces.
+    /// Sends an inline command and returns its reply, with line endings replaced by spaces.
     fn say(&mut self, line: &str) -> String {
         self.feed(format!("{line}\r\n").as_bytes());
         self.answer_all();
@@ -228,14 +228,14 @@ fn a_command_that_cannot_be_kept_names_what_can() {
         ("set k v ex 9223372036854775807", "-ERR invalid expire time in 'set' command"),
         ("set k v ex", "-ERR syntax error"),
         ("set k v ex 10 px 10", "-ERR syntax error"),
-        ("expire k 10 nx", "-ERR EXPIRE NX is a conditional write; read with PTTL first"),
-        ("set k v level one", "-ERR SET does not take LEVEL; use Q.PUT"),
+        ("expire k 10 nx", "-ERR EXPIRE NX is a conditional write, which is not supported; check with PTTL first"),
+        ("set k v level one", "-ERR SET does not support LEVEL; use Q.PUT"),
         ("set k v wrong", "-ERR syntax error"),
-        ("setrange k 1 v", "-ERR 'setrange' is not supported: chains have INCRBY"),
-        ("expiretime k", "-ERR 'expiretime' is not supported: nodes tell spans"),
+        ("setrange k 1 v", "-ERR 'setrange' is not supported: chain keyspaces support INCRBY"),
+        ("expiretime k", "-ERR 'expiretime' is not supported: nodes report only the remaining TTL"),
         ("nonsense\\x01 k", "-ERR unknown command 'nonsense\\\\x01'"),
-        ("config set save 1", "-ERR settings are read once"),
-        ("cluster meet 1.2.3.4 5", "-ERR members come and go by"),
+        ("config set save 1", "-ERR settings cannot be changed with CONFIG"),
+        ("cluster meet 1.2.3.4 5", "-ERR CLUSTER commands cannot change the membership"),
         ("select 1", "-ERR DB index is out of range"),
         ("client kill x", "-ERR unknown subcommand"),
         ("multi", "-ERR 'multi' is not supported: there are no transactions"),
@@ -281,7 +281,7 @@ fn own_commands_show_versions_and_levels() {
         (bench.say("q.siblings none"), bench.say("q.version none")),
         ("*0".to_owned(), "$10 17.n2.i9.4".to_owned())
     );
-    assert_eq!(bench.say("q.siblings k w 1"), "-ERR W is for writes; a read takes R");
+    assert_eq!(bench.say("q.siblings k w 1"), "-ERR W applies only to writes; use R for a read");
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn whoever_asks_for_the_next_epoch_has_the_cluster_decide_on_nothing() {
     let proposed = |bench: &Bench| bench.session.exchange.endpoint.proposes.take();
     assert_eq!((bench.say("q.epoch"), proposed(&bench)), (":1".to_owned(), None));
     assert_eq!((bench.say("q.epoch next"), proposed(&bench)), (":1".to_owned(), Some(Change::Nothing)));
-    // What somebody wants in earnest is not put aside for it.
+    // A pending real proposal is not replaced by the no-op.
     let leaves = Change::Leave { node: NodeId(3), is_lost: false };
     bench.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
     bench.say("q.epoch next");
@@ -315,7 +315,7 @@ fn a_set_replaces_what_its_own_connection_has_seen_where_keys_have_siblings() {
         ("set sib/k a", None),
         ("set sib/k b", Some(context())),
         ("mset sib/k c sib/other d", Some(context())),
-        // It says itself what it replaces.
+        // `Q.PUT` uses only the context that the client passes explicitly.
         ("q.put sib/k e", None),
         ("set sib/new f", None),
     ] {
@@ -328,7 +328,7 @@ fn a_set_replaces_what_its_own_connection_has_seen_where_keys_have_siblings() {
         bench.feed(format!("{line}\r\n").as_bytes());
         bench.answer_one(0);
         let NodeCommand::Delete { context, .. } = &bench.open[0].of_node().command else { panic!("{line}") };
-        assert_eq!(*context, seen, "{line}: what the read before it found");
+        assert_eq!(*context, seen, "{line}: the delete uses the context of the preceding read");
         bench.answer_all();
     }
 }
@@ -336,7 +336,7 @@ fn a_set_replaces_what_its_own_connection_has_seen_where_keys_have_siblings() {
 #[test]
 fn how_long_a_value_lasts_reaches_the_node_as_a_span() {
     let lasting = |micros| Some(Lifetime::For(Duration::from_micros(micros)));
-    // A node's clock begins at 1,700,000,000 s in these tests.
+    // In these tests, the node's wall clock starts at 1,700,000,000 s.
     for (line, expected) in [
         ("set k v", Some(Lifetime::Forever)),
         ("set k v ex 10", lasting(10_000_000)),
@@ -346,7 +346,7 @@ fn how_long_a_value_lasts_reaches_the_node_as_a_span() {
         ("q.put k v ttl 10", lasting(10_000)),
         ("set k v keepttl", Some(Lifetime::AsBefore)),
         ("set k v exat 1700000010", lasting(9_999_990)),
-        // It would be gone already.
+        // An expiry in the past turns the write into a delete.
         ("set k v pxat 1699999999999", None),
     ] {
         let mut bench = Bench::new();
@@ -392,7 +392,7 @@ fn how_long_a_value_lasts_is_told() {
             assert_eq!(bench.written(), format!("{expected}\r\n"), "{line}");
         }
     }
-    // What has ended already is deleted, and it is said whether it was there.
+    // An expiry that is not in the future deletes the key and reports whether it existed.
     assert_eq!((bench.say("expire k 0"), bench.say("get k")), (":1".into(), "$-1".into()));
 }
 
@@ -420,10 +420,10 @@ fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
         ("", "*4 $4 read $8 keyspace $5 write $8 keyspace"),
         ("all", "*4 $4 read $3 all $5 write $3 all"),
         ("read Local_Quorum", "*4 $4 read $12 local_quorum $5 write $3 all"),
-        ("most", "-LEVEL 'most' is none of one, two,"),
-        ("write 0", "-LEVEL R and W take a number of copies from 1 on"),
-        ("read one write", "-ERR READ and WRITE need a level each"),
-        ("one two", "-ERR Q.CONSISTENCY takes a level for reads and writes, or"),
+        ("most", "-LEVEL 'most' is unknown; expected one of one, two,"),
+        ("write 0", "-LEVEL R and W must be a number of replicas from 1 to 255"),
+        ("read one write", "-ERR READ and WRITE must each be followed by a level"),
+        ("one two", "-ERR Q.CONSISTENCY expects one level for both reads and writes, or"),
         ("write 2", "*4 $4 read $12 local_quorum $5 write $1 2"),
         ("", "*4 $4 read $12 local_quorum $5 write $1 2"),
     ] {
@@ -445,7 +445,7 @@ fn a_connection_has_levels_of_its_own_for_keys_that_have_levels() {
         assert_eq!(bench.open.last().unwrap().of_node().consistency, expected, "{line}");
         bench.answer_one(0);
     }
-    // Each step of a deletion has the level of what it does.
+    // `DEL` uses the read level for its read step and the write level for its delete step.
     bench.feed(b"del k\r\n");
     assert_eq!(bench.open[0].of_node().consistency, local);
     bench.answer_one(0);
@@ -463,12 +463,12 @@ fn a_session_asks_for_what_it_has_seen_and_goes_on_elsewhere() {
     bench.say("q.session");
     bench.say("q.held k");
     bench.feed(b"get k\r\n");
-    assert_eq!(seen(&bench), None, "a copy was looked at, and nothing read");
+    assert_eq!(seen(&bench), None, "Q.HELD does not count as a read");
     bench.answer_all();
     let mut bench = Bench::new();
     bench.say("get k");
     bench.feed(b"get k\r\n");
-    assert_eq!(seen(&bench), None, "nobody has asked for a session");
+    assert_eq!(seen(&bench), None, "contexts are not remembered outside a session");
     bench.answer_all();
     bench.written();
     bench.say("q.session");
@@ -484,7 +484,7 @@ fn a_session_asks_for_what_it_has_seen_and_goes_on_elsewhere() {
         }
     }
     other.written();
-    assert!(other.say("q.session token q3ab").starts_with("-ERR TOKEN is not"));
+    assert!(other.say("q.session token q3ab").starts_with("-ERR invalid TOKEN"));
 }
 
 #[test]
@@ -523,16 +523,16 @@ fn a_request_never_overtakes_one_for_the_same_key() {
         ("set k 1\r\nget k\r\n", 1),
         ("get k\r\nset k 1\r\n", 1),
         ("mset j 0 k 1\r\nmget k\r\n", 2),
-        // Stamps of one coordinator order plain writes, but not those of a register.
+        // One coordinator's timestamps order lww writes, but not writes to a register.
         ("set k 1\r\nset k 2\r\n", 2),
         ("set reg/k 1\r\nset reg/k 2\r\n", 1),
         ("get k\r\nget k\r\n", 2),
         ("set k 1\r\nget j\r\n", 2),
-        // A deletion reads first, so it stands between what came before and after.
+        // `DEL` both reads and writes, so it is ordered against earlier and later requests.
         ("set k 1\r\ndel k\r\n", 1),
         ("del k\r\nset k 1\r\n", 1),
         ("del k\r\ndel j\r\n", 2),
-        // Within one request the last store of a key counts, and one deletion.
+        // Within one request, only the last write of a key is sent, and only one delete.
         ("mset reg/k 1 reg/k 2\r\n", 1),
         ("del k k\r\n", 1),
     ] {
@@ -659,20 +659,20 @@ fn the_cluster_is_told_with_reachable_homes_first() {
 #[test]
 fn a_refused_transaction_is_refused_whole() {
     let mut bench = Bench::new();
-    assert!(bench.say("multi").contains("transaction=False"), "the first error names the way out");
+    assert!(bench.say("multi").contains("transaction=False"), "the first error names the workaround");
     for inside in ["set a 1", "get a", "ping", "nonsense", "q.put a 1", "mset a 1 b 2", "set a", "multi"] {
         let answer = bench.say(inside);
         assert!(answer.starts_with("-ERR") && bench.store.is_empty(), "{inside}: {answer}");
     }
     assert!(bench.say("exec").starts_with("-EXECABORT"));
-    assert_eq!(bench.say("ping"), "+PONG", "it is over");
+    assert_eq!(bench.say("ping"), "+PONG", "EXEC ends the rejected transaction");
     assert!(bench.say("exec").starts_with("-ERR 'exec' is not supported"));
     assert!(bench.say("MULTI").starts_with("-ERR 'multi' is not supported"));
     assert_eq!(bench.say("discard"), "+OK");
     assert_eq!(bench.say("ping"), "+PONG");
     assert!(bench.say("multi").starts_with("-ERR"));
     assert_eq!(bench.say("reset"), "+RESET");
-    assert_eq!(bench.say("ping"), "+PONG", "a connection as new is in no transaction");
+    assert_eq!(bench.say("ping"), "+PONG", "RESET ends the rejected transaction");
 }
 
 #[test]
@@ -712,7 +712,7 @@ fn ended_requests_are_counted() {
     }
 }
 
-/// Lines that a client might send, over few keys so that they meet.
+/// Generates client commands on a few keys, so that they conflict.
 fn lines() -> impl Strategy<Value = Vec<String>> {
     let line = prop_oneof![
         "get [abc]",
@@ -734,8 +734,8 @@ fn lines() -> impl Strategy<Value = Vec<String>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// However the bytes are cut and in whatever order the node answers, a client sees what it would see if each of its
-    /// requests were answered before the next is sent.
+    /// For any chunking of the input and any order of the node's responses, a pipelining client sees the same replies
+    /// as one that waits for each reply before sending the next request.
     #[test]
     fn a_pipeline_reads_like_one_request_at_a_time(
         lines in lines(), cut in 1usize..40, picks in prop::collection::vec(any::<prop::sample::Index>(), 200),
@@ -760,7 +760,7 @@ proptest! {
             } else if bench.open.is_empty() {
                 bench.advance();
             }
-            // Writes of one plain key keep their order at the node: only the first of each key may be answered next.
+            // The node applies writes to one lww key in order, so only the oldest call of each key may complete next.
             let ready: Vec<usize> = (0..bench.open.len())
                 .filter(|&place| bench.open[..place].iter().all(|call| call.of_node().key != bench.open[place].of_node().key))
                 .collect();

@@ -1,34 +1,32 @@
-//! A simulated disk, with the faults that real ones have.
+//! A simulated disk with realistic faults.
 //!
-//! **What it is.** Segments of 512-byte sectors behind a page cache. A write changes the cache; a sync carries the
-//! changed sectors of one segment to the platter; a read sees the cache, and the platter where the cache has nothing.
-//! Sectors are atomic: a sector holds what was last written to it or what it held before, never a mixture. Making,
-//! renaming and removing a segment is atomic and durable when the call returns, as the `Disk` trait demands of any
-//! implementation; a crash during one is a crash before or after it. A sector that was never written reads as zeros
-//! and costs no memory.
+//! **Model.** The disk holds segments of 512-byte sectors behind a page cache. A write changes the cache, a sync
+//! persists the dirty sectors of one segment, and a read sees the cache first and then the platter. Sector writes are
+//! atomic: a sector holds its new or its old contents, never a mixture. Creating, renaming and deleting a segment are
+//! atomic, and durable when the call returns, as the `Disk` trait requires; a crash during one happens either before or
+//! after it. A sector that was never written reads as zeros and takes no memory.
 //!
-//! **What a crash does.** The cache is gone. Of the sectors that were written and not synced, any subset in any
-//! combination may have reached the platter: all, none, or every one decided on its own. Batches are thereby torn at
-//! any sector, and a later write may survive where an earlier one does not.
+//! **Crashes.** The cache is lost. Any subset of the unsynced sectors may have reached the platter: all, none, or each
+//! one independently. A batch can thus be torn at any sector, and a later write may survive when an earlier one does
+//! not.
 //!
-//! **What can go wrong before**, each a [`Fault`] armed for the next operation of its kind:
-//! - a sync fails: some of the sectors have reached the platter, and the rest never will, though the cache calls them
-//!   clean. Reads then show either what was written (ext4, XFS) or what the platter has (Btrfs); a later sync succeeds
-//!   and means nothing for them;
-//! - a write fails after some of its sectors; a read or the making of a segment fails;
-//! - a write lands, or a read looks, some sectors beside the place it was meant for, and reports success.
+//! **Transient faults.** Each is a [`Fault`] that is armed for the next operation of its kind:
+//! - A sync fails. Some sectors reach the platter and the others never will, although the cache marks them clean. Reads
+//!   then return either the written data (ext4, XFS) or the platter's (Btrfs). A later sync succeeds without persisting
+//!   them.
+//! - A write fails after some of its sectors, or a read or the creation of a segment fails.
+//! - A read or write is misdirected by some sectors, and reports success.
 //!
-//! **What can be wrong for good**: a disk that is full ([`SimDisk::set_capacity`]); one whose syncs lie
-//! ([`SimDisk::set_lying`]); a bit that turns ([`SimDisk::flip`]); a file that lost its end ([`SimDisk::truncate`]) or
-//! is gone (`Disk::delete`); a disk that is empty ([`SimDisk::wipe`]) or was put back from an older copy
-//! ([`SimDisk::restore`]).
+//! **Persistent faults.** The disk is full ([`SimDisk::set_capacity`]), its syncs lie ([`SimDisk::set_lying`]), a bit
+//! flips ([`SimDisk::flip`]), a file is truncated ([`SimDisk::truncate`]) or deleted (`Disk::delete`), or the disk is
+//! wiped ([`SimDisk::wipe`]) or restored from an older copy ([`SimDisk::restore`]).
 //!
-//! The disk draws nothing and decides nothing: faults are armed by whoever owns the schedule, and a crash asks the
-//! closure it is given. Slowness is the host's affair: calls take no time here.
+//! The disk has no randomness of its own: the owner of the schedule arms the faults, and a crash consults the closure
+//! that it is given. Calls take no time; the host models latency.
 //!
-//! Source: Rebello et al., *Can Applications Recover from fsync Failures?* (ATC 2020); Pillai et al., *All File Systems
-//! Are Not Created Equal* (OSDI 2014); Bairavasundaram et al., *An Analysis of Data Corruption in the Storage Stack*
-//! (FAST 2008), for misdirected writes and bit rot.
+//! See Rebello et al., *Can Applications Recover from fsync Failures?* (ATC 2020); Pillai et al., *All File Systems Are
+//! Not Created Equal* (OSDI 2014); and, for misdirected writes and bit rot, Bairavasundaram et al., *An Analysis of
+//! Data Corruption in the Storage Stack* (FAST 2008).
 
 mod segment;
 
@@ -39,59 +37,59 @@ use segment::{Cache, Segment, ZEROS, persist};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The unit that is written as a whole or not at all.
+/// The size of a sector, the unit of atomic writes.
 pub const SECTOR_BYTES: u64 = 512;
 
-/// Something that goes wrong once, at the next operation of its kind.
+/// A one-time fault that affects the next operation of its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
-    /// A segment is not made or recycled; nothing has changed.
+    /// Creating or recycling a segment fails, and changes nothing.
     CreateFails,
-    /// A write fails after this many of its sectors.
+    /// A write fails after some of its sectors.
     WriteFails {
-        /// How many sectors were written.
+        /// The number of sectors that are written.
         sectors: u32,
-        /// What it reports. Even space that was set aside can run out, on file systems that never overwrite.
+        /// The error returned. On copy-on-write file systems, even preallocated space can run out.
         error: DiskError,
     },
-    /// A sync reports failure and forgets what it should have written.
+    /// A sync fails and discards the data that it should have written.
     SyncFails {
-        /// Which unsynced sectors reach the platter all the same: bit `i % 64` for the i-th of them.
+        /// The unsynced sectors that reach the platter anyway: bit `i % 64` stands for the i-th of them.
         persisted: u64,
-        /// Whether reads still show the forgotten sectors, until the next crash.
+        /// Whether reads still return the discarded sectors, until the next crash.
         visible: bool,
     },
     /// A read fails.
     ReadFails,
-    /// A write lands elsewhere in its segment.
+    /// A write goes to the wrong place in its segment.
     WriteMisdirected {
-        /// How many sectors further on; backwards if negative. Clamped to the segment.
+        /// The displacement in sectors, negative for backwards. Clamped to the segment.
         sectors: i32,
     },
-    /// A read looks elsewhere in its segment.
+    /// A read comes from the wrong place in its segment.
     ReadMisdirected {
-        /// How many sectors further on; backwards if negative. Clamped to the segment.
+        /// The displacement in sectors, negative for backwards. Clamped to the segment.
         sectors: i32,
     },
 }
 
-/// A disk of one simulated node. See the [module](self) for the fault model.
+/// The disk of one simulated node. See the [module](self) for the fault model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SimDisk {
-    /// In the order of their names.
+    /// The segments, sorted by ID.
     segments: Vec<Shared<Segment>>,
     capacity_bytes: u64,
     lying: bool,
     armed: Vec<Fault>,
-    /// Faults that have happened since somebody asked.
+    /// The faults that were triggered since they were last collected.
     struck: Vec<Fault>,
-    /// What it had called durable is not there, and nothing shows that.
+    /// Whether data reported as durable may be missing, with no sign of the loss.
     has_broken_its_word: bool,
     written_last: Option<(SegmentId, u64)>,
 }
 
 impl SimDisk {
-    /// An empty disk that can hold segments of this size together.
+    /// Creates an empty disk that can hold `capacity_bytes` of segments in total.
     pub fn new(capacity_bytes: u64) -> Self {
         Self {
             segments: Vec::new(),
@@ -104,43 +102,47 @@ impl SimDisk {
         }
     }
 
-    /// Lets `fault` happen at the next operation of its kind. Faults of one kind happen in the order they were armed.
+    /// Arms `fault` for the next operation of its kind. Faults of one kind trigger in the order in which they were
+    /// armed.
     pub fn arm(&mut self, fault: Fault) {
         self.armed.push(fault);
     }
 
-    /// What was armed and has not happened yet never will.
+    /// Cancels all armed faults.
     pub fn disarm(&mut self) {
         self.armed.clear();
     }
 
-    /// The faults that have not happened yet.
+    /// Returns the armed faults that have not been triggered yet.
     pub fn armed(&self) -> &[Fault] {
         &self.armed
     }
 
-    /// The faults that have happened since this was asked last.
+    /// Returns the faults triggered since the last call.
     pub fn take_struck(&mut self) -> Vec<Fault> {
         std::mem::take(&mut self.struck)
     }
 
-    /// Changes how much the disk holds. Less than it holds now means that nothing more fits.
+    /// Sets the capacity. If it is below the current usage, no new segment fits.
     pub fn set_capacity(&mut self, capacity_bytes: u64) {
         self.capacity_bytes = capacity_bytes;
     }
 
-    /// Whether nothing more fits.
+    /// Returns whether the disk is full.
     pub fn is_full(&self) -> bool {
         self.bytes_used() >= self.capacity_bytes
     }
 
-    /// From now on syncs report success and do nothing, or are honest again.
+    /// Sets whether syncs report success without persisting anything.
     pub fn set_lying(&mut self, lying: bool) {
         self.lying = lying;
     }
 
-    /// The power fails: unsynced sectors survive in a subset that `below` draws (`below(n)` is in `0..n`). One crash in
-    /// four loses all of them and one in four keeps all, since those are likely and a fair coin would never show them.
+    /// Simulates a power failure in which a random subset of the unsynced sectors survives. `below(n)` must return a
+    /// number in `0..n`.
+    ///
+    /// One crash in four loses all unsynced sectors and one in four keeps all. Both cases are common in practice, and
+    /// independent coin flips would almost never produce them.
     pub fn crash(&mut self, mut below: impl FnMut(u64) -> u64) {
         match below(4) {
             0 => self.crash_keeping(|_, _| false),
@@ -149,7 +151,8 @@ impl SimDisk {
         }
     }
 
-    /// The power fails: exactly those unsynced sectors survive for which `keep` says so, asked in order.
+    /// Simulates a power failure in which exactly the unsynced sectors selected by `keep` survive. `keep` is called in
+    /// sector order.
     pub fn crash_keeping(&mut self, mut keep: impl FnMut(SegmentId, u64) -> bool) {
         for segment in &mut self.segments {
             let Segment { id, platter, cache, is_owed, .. } = segment.change();
@@ -164,7 +167,7 @@ impl SimDisk {
         }
     }
 
-    /// The sectors that were written and not synced, in order.
+    /// Returns the sectors that were written and not synced, in order.
     pub fn unsynced(&self) -> impl Iterator<Item = (SegmentId, u64)> + '_ {
         self.segments.iter().flat_map(|segment| {
             let dirty = segment.cache.0.iter().filter(|(_, cached)| cached.dirty);
@@ -172,7 +175,7 @@ impl SimDisk {
         })
     }
 
-    /// The sectors that hold anything, in order: where rot is worth while.
+    /// Returns the sectors that hold any data, in order. These are the useful targets for bit rot.
     pub fn written(&self) -> impl Iterator<Item = (SegmentId, u64)> + '_ {
         self.segments.iter().flat_map(|segment| {
             let cached = segment.cache.0.iter().map(|(sector, _)| sector);
@@ -183,17 +186,17 @@ impl SimDisk {
         })
     }
 
-    /// The sector at which the latest write was meant to end.
+    /// Returns the sector in which the latest write was meant to end.
     pub fn written_last(&self) -> Option<(SegmentId, u64)> {
         self.written_last
     }
 
-    /// What a sector holds, to somebody whom no fault strikes; nothing if there is no such segment.
+    /// Returns the contents of a sector without triggering any fault, or an empty slice if the segment does not exist.
     pub fn sector(&self, segment: SegmentId, sector: u64) -> &[u8] {
         self.segment(segment).map_or(&[], |segment| segment.sector(sector))
     }
 
-    /// A bit at rest turns, counted from the start of the segment. False if there is no such bit.
+    /// Flips one stored bit, counted from the start of the segment. Returns `false` if there is no such bit.
     pub fn flip(&mut self, segment: SegmentId, bit: u64) -> bool {
         let Ok(segment) = self.segment_mut(segment) else { return false };
         let (byte, mask) = (bit / 8, 1 << (bit % 8));
@@ -215,7 +218,7 @@ impl SimDisk {
         true
     }
 
-    /// A segment loses everything from `bytes` on. False if there is no such segment.
+    /// Truncates a segment to `bytes` bytes. Returns `false` if there is no such segment.
     pub fn truncate(&mut self, segment: SegmentId, bytes: u64) -> bool {
         let Ok(segment) = self.segment_mut(segment) else { return false };
         segment.bytes = segment.bytes.min(bytes);
@@ -225,25 +228,25 @@ impl SimDisk {
         true
     }
 
-    /// The disk is replaced by an empty one.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         self.segments.clear();
         self.has_broken_its_word = false;
     }
 
-    /// The content is put back to that of an older copy.
+    /// Restores the contents of an older copy.
     pub fn restore(&mut self, older: &Self) {
         self.segments.clone_from(&older.segments);
         (self.has_broken_its_word, self.written_last) = (older.has_broken_its_word, older.written_last);
     }
 
-    /// Whether something that it had called durable may be gone, with nothing to show it: a crash came after a sync that it
-    /// had only pretended, or it has written or read in the wrong place.
+    /// Returns whether data reported as durable may be gone without any sign, because a crash followed a lying sync, or
+    /// a read or write was misdirected.
     pub fn has_broken_its_word(&self) -> bool {
         self.has_broken_its_word
     }
 
-    /// Bytes that the segments occupy.
+    /// Returns the bytes that the segments occupy.
     pub fn bytes_used(&self) -> u64 {
         self.segments.iter().map(|segment| u64::from(segment.id.bytes)).sum()
     }
@@ -260,7 +263,7 @@ impl SimDisk {
 
     fn insert(&mut self, segment: Segment) -> Result<(), DiskError> {
         match self.segments.binary_search_by_key(&segment.id, |other| other.id) {
-            // A name that exists already is refused by any file system.
+            // Any file system refuses a name that already exists.
             Ok(_) => Err(DiskError::Io),
             Err(at) => {
                 self.segments.insert(at, Shared::new(segment));
@@ -269,7 +272,7 @@ impl SimDisk {
         }
     }
 
-    /// Takes the first armed fault that `is` recognises.
+    /// Triggers and returns the first armed fault that `is_match` accepts.
     fn strike(&mut self, is: impl Fn(&Fault) -> bool) -> Option<Fault> {
         let at = self.armed.iter().position(is)?;
         let fault = self.armed.remove(at);
@@ -338,7 +341,7 @@ impl Disk for SimDisk {
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         self.written_last = Some((segment, offset.saturating_add(length).saturating_sub(1) / SECTOR_BYTES));
         let segment = self.segment_mut(segment)?;
-        // The space was set aside when the segment was made: a file system would have to find more.
+        // Space was allocated when the segment was created, so a write beyond its end would need more.
         if offset.checked_add(length).is_none_or(|end| end > segment.bytes) {
             return Err(DiskError::Full);
         }
@@ -363,7 +366,7 @@ impl Disk for SimDisk {
         let lying = self.lying;
         let segment = self.segment_mut(segment)?;
         if let Some(Fault::SyncFails { persisted, visible }) = failing {
-            // What an earlier one had pretended is forgotten as well.
+            // Data that an earlier, lying sync reported as durable is lost as well.
             let is_owed = segment.is_owed;
             segment.forget(persisted, visible);
             self.has_broken_its_word |= is_owed;

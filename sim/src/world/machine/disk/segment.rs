@@ -1,4 +1,4 @@
-//! One file of a simulated disk: the sectors on its platter, and those that the page cache holds in front of them.
+//! One file on a simulated disk: its durable sectors, and the page cache in front of them.
 
 use super::SECTOR_BYTES;
 use bytes::{Bytes, BytesMut};
@@ -7,22 +7,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(super) static ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
-/// As much of nothing as a recovery reads at once.
+/// A shared buffer of zeros, as large as the largest read during recovery.
 static BLANK: [u8; 256 << 10] = [0; 256 << 10];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Segment {
     pub(super) id: SegmentId,
     pub(super) bytes: u64,
-    /// A sync was said to be done that was not.
+    /// A sync reported success without persisting the dirty sectors.
     pub(super) is_owed: bool,
-    /// What a crash leaves; missing sectors are zeros.
+    /// The sectors that survive a crash. Missing sectors read as zeros.
     pub(super) platter: BTreeMap<u64, Bytes>,
-    /// What reads see first.
+    /// The page cache, which reads consult first.
     pub(super) cache: Cache,
 }
 
-/// Sectors in order. Most are written behind one another and are gone with the next sync, so this is a list.
+/// Cached sectors in order. A vector suffices, because most are written sequentially and removed by the next sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cache(pub(super) Vec<(u64, Cached)>);
 
@@ -55,7 +55,7 @@ impl Cache {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cached {
     pub(super) bytes: Bytes,
-    /// The next sync carries it to the platter. A sector that is not dirty was forgotten by a sync that failed.
+    /// Whether the next sync persists this sector. A cached sector that is not dirty was lost by a failed sync.
     pub(super) dirty: bool,
 }
 
@@ -65,7 +65,7 @@ impl Segment {
         cached.or_else(|| self.platter.get(&sector)).map_or(&ZEROS, |bytes| &bytes[..])
     }
 
-    /// The place `sectors` further on, as far as the segment reaches.
+    /// Returns `offset` shifted by `sectors`, clamped so that `length` bytes fit in the segment.
     pub(super) fn beside(&self, offset: u64, length: u64, sectors: i32) -> u64 {
         let moved = offset.saturating_add_signed(i64::from(sectors) * SECTOR_BYTES as i64);
         let latest = (self.bytes - length) / SECTOR_BYTES * SECTOR_BYTES;
@@ -95,10 +95,10 @@ impl Segment {
         let first = offset / SECTOR_BYTES;
         let head = (offset % SECTOR_BYTES) as usize;
         let (end, sector_bytes) = (head + length, SECTOR_BYTES as usize);
-        // Most of a small batch is padding: its whole sectors need no buffer.
+        // A small batch is mostly padding, and whole sectors of padding need no buffer.
         let is_padding = |chunk: &&Bytes| end.is_multiple_of(sector_bytes) && BLANK.starts_with(chunk);
         let padding = chunks.last().filter(is_padding).map_or(0, |chunk| chunk.len() / sector_bytes * sector_bytes);
-        // One buffer for all the rest; the sectors share it.
+        // All other sectors share one buffer.
         let mut bytes = Vec::with_capacity((end - padding).next_multiple_of(sector_bytes));
         if head > 0 {
             bytes.extend_from_slice(&self.sector(first)[..head]);
@@ -122,7 +122,7 @@ impl Segment {
         self.is_owed = false;
     }
 
-    /// A sync that fails: see [`super::Fault::SyncFails`].
+    /// Simulates a failed sync. See [`super::Fault::SyncFails`].
     pub(super) fn forget(&mut self, persisted: u64, visible: bool) {
         let mut dirty_seen = 0;
         for (sector, cached) in std::mem::take(&mut self.cache.0) {
@@ -138,9 +138,9 @@ impl Segment {
 }
 
 pub(super) fn persist(platter: &mut BTreeMap<u64, Bytes>, sector: u64, bytes: Bytes) {
-    // Zeros are what a missing sector reads as. Those that were written as padding are known by their place.
+    // A missing sector reads as zeros, so do not store them. Padding is recognized by its address.
     if bytes.as_ptr() == ZEROS.as_ptr() || bytes[..] == ZEROS {
-        // A log is written at its end, which is found without a search.
+        // Most writes are appends, which need no lookup.
         if platter.last_key_value().is_some_and(|(last, _)| sector <= *last) {
             platter.remove(&sector);
         }

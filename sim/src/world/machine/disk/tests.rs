@@ -4,7 +4,7 @@ const SEGMENT: SegmentId = SegmentId { sequence: 1, salt: 7, bytes: 4_096 };
 
 fn disk() -> SimDisk {
     let mut disk = SimDisk::new(8_192);
-    disk.create(SEGMENT).expect("there is room");
+    disk.create(SEGMENT).expect("the disk has space");
     disk
 }
 
@@ -13,7 +13,7 @@ fn put(disk: &mut SimDisk, offset: u64, text: &'static str) {
 }
 
 fn get(disk: &mut SimDisk, offset: u64, bytes: usize) -> String {
-    let bytes = disk.read(SEGMENT, offset, bytes).expect("the read is inside");
+    let bytes = disk.read(SEGMENT, offset, bytes).expect("the read is within the segment");
     String::from_utf8_lossy(&bytes).replace('\0', ".")
 }
 
@@ -21,7 +21,7 @@ fn get(disk: &mut SimDisk, offset: u64, bytes: usize) -> String {
 fn what_is_synced_survives_a_crash_and_what_is_not_may_be_lost() {
     let mut disk = disk();
     put(&mut disk, 510, "dry!");
-    disk.sync(SEGMENT).expect("honest");
+    disk.sync(SEGMENT).expect("the sync succeeds");
     put(&mut disk, 510, "wet?");
     assert_eq!(get(&mut disk, 509, 6), ".wet?.");
     disk.crash_keeping(|_, sector| sector == 1);
@@ -35,7 +35,7 @@ fn a_failed_sync_forgets_although_reads_may_still_show_it() {
         put(&mut disk, 0, "gone");
         disk.arm(Fault::SyncFails { persisted: 0, visible });
         assert_eq!(disk.sync(SEGMENT), Err(DiskError::Io));
-        assert_eq!(disk.sync(SEGMENT), Ok(()), "a later sync succeeds and means nothing");
+        assert_eq!(disk.sync(SEGMENT), Ok(()), "a later sync succeeds without persisting the lost data");
         assert_eq!(get(&mut disk, 0, 4), if visible { "gone" } else { "...." });
         disk.crash_keeping(|_, _| true);
         assert_eq!(get(&mut disk, 0, 4), "....");
@@ -57,9 +57,9 @@ fn a_full_disk_refuses_a_segment_and_takes_it_when_there_is_room() {
     let mut disk = disk();
     let second = SegmentId { sequence: 2, ..SEGMENT };
     let third = SegmentId { sequence: 3, ..SEGMENT };
-    disk.create(second).expect("two fit");
+    disk.create(second).expect("two segments fit");
     assert_eq!(disk.create(third), Err(DiskError::Full));
-    disk.delete(second).expect("it exists");
+    disk.delete(second).expect("the segment exists");
     assert_eq!(disk.create(third), Ok(()));
 }
 
@@ -68,9 +68,9 @@ fn a_recycled_segment_keeps_its_old_content_under_a_new_name() {
     let mut disk = disk();
     put(&mut disk, 0, "old");
     let renamed = SegmentId { sequence: 2, ..SEGMENT };
-    disk.recycle(SEGMENT, renamed).expect("same size");
+    disk.recycle(SEGMENT, renamed).expect("both segments have the same size");
     assert_eq!(disk.list(), Ok(vec![renamed]));
-    assert_eq!(&disk.read(renamed, 0, 3).expect("inside")[..], b"old");
+    assert_eq!(&disk.read(renamed, 0, 3).expect("the read is within the segment")[..], b"old");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn misdirected_operations_land_beside_and_inside() {
 fn rot_turns_one_bit_for_good() {
     let mut disk = disk();
     put(&mut disk, 0, "a");
-    disk.sync(SEGMENT).expect("honest");
+    disk.sync(SEGMENT).expect("the sync succeeds");
     assert!(disk.flip(SEGMENT, 1));
     assert_eq!(get(&mut disk, 0, 1), "c");
     assert!(!disk.flip(SEGMENT, 4_096 * 8));
@@ -99,8 +99,8 @@ fn rot_turns_one_bit_for_good() {
 #[test]
 fn segments_that_hold_zeros_cost_nothing() {
     let mut disk = disk();
-    disk.write(SEGMENT, 0, &[Bytes::from_static(&[0; 4_096])]).expect("it fits");
-    disk.sync(SEGMENT).expect("honest");
+    disk.write(SEGMENT, 0, &[Bytes::from_static(&[0; 4_096])]).expect("the write fits");
+    disk.sync(SEGMENT).expect("the sync succeeds");
     assert_eq!(disk.written().count(), 0);
 }
 

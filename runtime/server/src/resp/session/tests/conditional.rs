@@ -1,4 +1,4 @@
-//! What clients hear of commands that look at a key and write it in one step.
+//! Tests of the replies to atomic read-modify-write commands.
 
 use super::Bench;
 
@@ -31,12 +31,12 @@ fn attempts_are_answered_as_clients_know_it() {
         ("q.cas k 10x 12", ":0"),
         ("q.cas k nil 12", ":0"),
         ("q.cas k version 17.n2.i9.4 12", ":1"),
-        ("q.cas k version soon 12", "-ERR VERSION takes what Q.VERSION returned"),
+        ("q.cas k version soon 12", "-ERR invalid VERSION; pass a version returned by Q.VERSION"),
         ("q.cas k a b c d", "-ERR syntax error: Q.CAS key NIL|value|VALUE v|VERSION v new"),
         ("q.cas k value 12 nil", ":1"),
         ("q.cas k nil 13", ":0"),
         ("q.cas k value nil 12 id i1.b1.1 7", ":1"),
-        ("q.cas k 12 13 id i1.b1.1 x", "-ERR ID takes a client's name"),
+        ("q.cas k 12 13 id i1.b1.1 x", "-ERR ID expects a client id"),
         ("delex k ifeq 13", ":0"),
         ("delex k ifeq", "-ERR syntax error: DELEX key [IFEQ value | VERSION v]"),
         ("delex new", ":1"),
@@ -44,7 +44,7 @@ fn attempts_are_answered_as_clients_know_it() {
         ("getdel k", "$2 12"),
         ("getdel k", "$-1"),
         ("set k 1 nx xx", "-ERR syntax error"),
-        ("set k 1 nx ex 5", "-ERR a SET with a condition or GET is for keys of chains"),
+        ("set k 1 nx ex 5", "-ERR SET with a condition or GET works only in chain keyspaces"),
     ] {
         let said = bench.say(line);
         assert!(said == expected || said.starts_with("-ERR") && said.starts_with(expected), "{line}: {said}");

@@ -1,4 +1,4 @@
-//! What one connection may use: requests under way, answers that wait, memory, time.
+//! Tests of the per-connection limits: in-flight requests, unread replies, memory and timeouts.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn input_waits_when_enough_is_under_way() {
     bench.answer_one(0);
     assert_eq!(bench.open.len(), 3);
     bench.advance();
-    assert_eq!(bench.open.len(), 4, "one answered, one more taken");
+    assert_eq!(bench.open.len(), 4, "one response makes room for one more request");
 }
 
 #[test]
@@ -24,10 +24,10 @@ fn a_crowded_node_takes_one_request_at_a_time_from_each() {
     bench.session.exchange.endpoint.room.set(0);
     bench.feed(b"set a 1\r\nset b 2\r\nget c\r\n");
     assert_eq!(bench.open.len(), 1);
-    assert!(!bench.session.wants_input(), "the rest waits where it is");
+    assert!(!bench.session.wants_input(), "the other requests stay in the read buffer");
     bench.answer_one(0);
     bench.advance();
-    assert_eq!(bench.open.len(), 1, "the answer brings the next");
+    assert_eq!(bench.open.len(), 1, "each response admits the next request");
     bench.session.exchange.endpoint.room.set(2);
     bench.answer_one(0);
     bench.advance();
@@ -55,8 +55,8 @@ fn a_new_connection_is_not_trusted_with_many_large_answers() {
         assert_eq!(bench.session.close(), Close::No);
         written += bench.written().len();
     }
-    assert!(most_open <= 8, "{most_open} answers of 1 MiB at once");
-    // With small values the same connection soon asks for many at once.
+    assert!(most_open <= 8, "{most_open} reads of 1 MiB were in flight at once");
+    // After some small replies, the same connection may run many reads at once.
     bench.store.clear();
     for _ in 0..16 {
         bench.say("get x");
@@ -105,7 +105,7 @@ fn a_million_tiny_commands_without_reading_fill_no_memory() {
             break;
         }
     }
-    assert!(taken < 200, "input stops");
+    assert!(taken < 200, "the session stops reading");
     assert!(bench.session.output().len() <= SessionLimits::default().output_bytes_max);
     assert_eq!(bench.session.close(), Close::No);
     while !bench.written().is_empty() {
@@ -125,11 +125,11 @@ fn a_large_value_is_never_copied() {
         assert!(buffer.capacity() - buffer.len() >= chunk.len());
         buffer.extend_from_slice(chunk);
         if buffer.len() > 100_000 {
-            assert_eq!(*begin.get_or_insert(buffer.as_ptr()), buffer.as_ptr(), "the value does not move");
+            assert_eq!(*begin.get_or_insert(buffer.as_ptr()), buffer.as_ptr(), "the buffer is not reallocated");
         }
         bench.advance();
     }
-    let NodeCommand::Put { value: kept, .. } = &bench.open[0].of_node().command else { panic!("a write") };
+    let NodeCommand::Put { value: kept, .. } = &bench.open[0].of_node().command else { panic!("expected a write") };
     assert_eq!(kept.len(), value.len());
     assert_eq!(kept.as_ptr() as usize - begin.unwrap() as usize, bytes.len() - value.len() - 2);
     let kept = kept.as_ptr();
@@ -139,7 +139,7 @@ fn a_large_value_is_never_copied() {
     bench.answer_all();
     let output = bench.session.output();
     output.advance(output.chunk().len());
-    assert_eq!(output.chunk().as_ptr(), kept, "the reply is the same memory");
+    assert_eq!(output.chunk().as_ptr(), kept, "the reply shares the value's memory");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn small_values_do_not_keep_the_read_buffer() {
     buffer.extend_from_slice(b"set k small\r\n");
     let range = buffer.as_ptr_range();
     bench.advance();
-    let NodeCommand::Put { value, .. } = &bench.open[0].of_node().command else { panic!("a write") };
+    let NodeCommand::Put { value, .. } = &bench.open[0].of_node().command else { panic!("expected a write") };
     assert!(!range.contains(&value.as_ptr()));
 }
 
@@ -169,7 +169,11 @@ fn time_runs_out_for_whoever_dawdles() {
     slow.clock = 10 * second;
     slow.feed(b"\r");
     slow.session.on_tick(Instant::from_micros(12 * second));
-    assert_eq!(slow.session.close(), Close::Now(CloseReason::RequestTimeout), "one more byte buys no time");
+    assert_eq!(
+        slow.session.close(),
+        Close::Now(CloseReason::RequestTimeout),
+        "one more byte does not reset the timeout"
+    );
     let limits = SessionLimits { idle: Duration::from_secs(60), ..SessionLimits::default() };
     let mut idle = Bench::with(None, limits);
     idle.say("ping");

@@ -1,12 +1,12 @@
-//! What a client is shown of a key with several values, and what its next write replaces.
+//! Tests of what a client sees of a key with siblings, and what its next write supersedes.
 
 use super::*;
 
-/// The context of the write that a line leads to.
+/// Sends a write command and returns the causal context of the resulting request.
 fn context_of(bench: &mut Bench, line: &str) -> Option<CausalContext> {
     bench.feed(format!("{line}\r\n").as_bytes());
     let call = &bench.open[0];
-    let NodeCommand::Put { context, .. } = &call.of_node().command else { panic!("a write") };
+    let NodeCommand::Put { context, .. } = &call.of_node().command else { panic!("expected a write") };
     let context = context.clone();
     bench.answer_all();
     bench.written();
@@ -42,8 +42,8 @@ fn where_one_value_of_several_will_not_do_it_is_said_that_there_are_more() {
     bench.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
     let two = || Outcome::Values(Values::of(vec!["a".into(), "b".into()]).unwrap());
     for (line, expected) in [
-        ("get sib/k", "-ERR the key has 2 values that nobody has merged: read them"),
-        ("mget sib/k", "-ERR the key has 2 values that nobody has merged: read them"),
+        ("get sib/k", "-ERR the key has 2 unmerged siblings: read them"),
+        ("mget sib/k", "-ERR the key has 2 unmerged siblings: read them"),
         ("q.siblings sib/k", "*2\r\n$1\r\na"),
     ] {
         bench.feed(format!("{line}\r\n").as_bytes());
@@ -90,5 +90,5 @@ fn who_takes_no_answers_gets_no_more_once_all_clients_together_take_much() {
     bench.session.wrote();
     assert_eq!(bench.session.exchange.endpoint.occupied.get(), 0);
     bench.advance();
-    assert_eq!(bench.open.len(), 1, "and goes on when it has taken them");
+    assert_eq!(bench.open.len(), 1, "the request proceeds once the client has read its replies");
 }
