@@ -1,60 +1,60 @@
-// A judged history: what is wrong, the calls of a key or a client side by side, latency and rate.
+// Report for a checked history: findings, a timeline of operations by key or client, latency and throughput.
 const [O, T, K] = [D.ops, D.texts, D.keys];
-const [from, lines, N] = [sums(O.from), sums(O.line), O.from.length];
+const [from, lines, N] = [undelta(O.from), undelta(O.line), O.from.length];
 const OUTCOMES = ['ok', 'failed', 'unknown'];
 const to = O.took.map((took, i) => (took < 0 ? Infinity : from[i] + took));
-const words = (i) => T[O.words[i]];
+const label = (i) => T[O.words[i]];
 const client = (i) => D.clients[O.client[i]] || '–';
 const key = (i) => K[O.key[i]][0];
 const UNIT = { ns: 1e9, us: 1e6, ms: 1e3, ticks: 1 }[D.clock];
 const time = (ticks) => (ticks === Infinity ? 'never' : UNIT === 1 ? String(ticks) : Number((ticks / UNIT).toPrecision(12)) + 's');
-const span = (ticks) => {
+const duration = (ticks) => {
   const seconds = ticks / UNIT;
   return seconds >= 1 ? Number(seconds.toPrecision(3)) + ' s' : seconds >= 1e-3 ? Number((seconds * 1e3).toPrecision(3)) + ' ms' : Math.round(seconds * 1e6) + ' µs';
 };
-const wrong = new Set(D.findings.flatMap((finding) => finding.operations));
-const marks = [...new Set(D.findings.map((finding) => Math.max(...finding.operations)))].filter((i) => i >= 0).sort((a, b) => a - b);
+const badOps = new Set(D.findings.flatMap((finding) => finding.operations));
+const markers = [...new Set(D.findings.map((finding) => Math.max(...finding.operations)))].filter((i) => i >= 0).sort((a, b) => a - b);
 
-// Which calls are shown: those of a key, a client, or both, that the filter lets through.
+// The visible operations are those that match the selected key, client and filter.
 const firstKey = () => (D.findings.length && D.findings[0].key != null ? D.findings[0].key : D.findings.length || !N ? -1 : O.key[0]);
 const wantedKey = () => ('key' in view ? K.findIndex((row) => row[0] === view.key) : 'client' in view ? -1 : firstKey());
-let [shown, chosen] = [[], null];
-function choose() {
+let [shown, filterKey] = [[], null];
+function applyFilter() {
   const now = [view.key, view.client, view.filter].join('\n');
-  if (now === chosen) return;
-  chosen = now;
+  if (now === filterKey) return;
+  filterKey = now;
   const [ofKey, terms] = [wantedKey(), (view.filter || '').toLowerCase().split(/\s+/).filter(Boolean)];
-  const text = (i) => `${client(i)} ${words(i)} ${OUTCOMES[O.outcome[i]]}`.toLowerCase();
+  const text = (i) => `${client(i)} ${label(i)} ${OUTCOMES[O.outcome[i]]}`.toLowerCase();
   shown = [];
   for (let i = 0; i < N; i++) if ((ofKey < 0 || O.key[i] === ofKey) && (!view.client || client(i) === view.client) && terms.every((term) => text(i).includes(term))) shown.push(i);
 }
 const selected = () => {
   if ('op' in view) return Math.min(Number(view.op), N - 1);
-  return marks.find((i) => shown.includes(i)) ?? shown[0] ?? -1;
+  return markers.find((i) => shown.includes(i)) ?? shown[0] ?? -1;
 };
-const MOST = Math.max(12, Math.round($('diagram').clientWidth / 72));
-// The stretch that is drawn, as places among the calls shown.
-function stretch() {
-  if ('at' in view) return [Math.min(Number(view.at), Math.max(shown.length - 4, 0)), Number(view.many) || MOST];
-  if (shown.length <= MOST * 1.5) return [0, shown.length];
-  return [Math.max(0, Math.min(place(shown, selected()) - (MOST >> 1), shown.length - MOST)), MOST];
+const PAGE_SIZE = Math.max(12, Math.round($('diagram').clientWidth / 72));
+// Returns the viewport as [first index, count] within the visible operations.
+function viewport() {
+  if ('at' in view) return [Math.min(Number(view.at), Math.max(shown.length - 4, 0)), Number(view.many) || PAGE_SIZE];
+  if (shown.length <= PAGE_SIZE * 1.5) return [0, shown.length];
+  return [Math.max(0, Math.min(lowerBound(shown, selected()) - (PAGE_SIZE >> 1), shown.length - PAGE_SIZE)), PAGE_SIZE];
 }
 function zoom(times, by = 0) {
-  const [first, many] = stretch();
-  const next = Math.round(Math.max(6, Math.min(many * times, shown.length, 2000)));
-  look({ at: Math.max(0, Math.min(Math.round(first + (many - next) / 2 + by * many), shown.length - next)), many: next });
+  const [first, size] = viewport();
+  const next = Math.round(Math.max(6, Math.min(size * times, shown.length, 2000)));
+  setView({ at: Math.max(0, Math.min(Math.round(first + (size - next) / 2 + by * size), shown.length - next)), many: next });
 }
 function select(i) {
   if (i == null || i < 0) return;
-  if (!shown.includes(i)) return look({ op: i, key: key(i), client: '', filter: '', at: '', many: '' });
-  const [[first, many], here] = [stretch(), shown.indexOf(i)];
-  look({ op: i, ...('at' in view && (here < first || here >= first + many) ? { at: Math.max(0, here - (many >> 1)) } : {}) });
+  if (!shown.includes(i)) return setView({ op: i, key: key(i), client: '', filter: '', at: '', many: '' });
+  const [[first, size], here] = [viewport(), shown.indexOf(i)];
+  setView({ op: i, ...('at' in view && (here < first || here >= first + size) ? { at: Math.max(0, here - (size >> 1)) } : {}) });
 }
-const walk = (by) => select(shown[Math.max(0, Math.min(shown.length - 1, shown.indexOf(selected()) + by))]);
-const jump = (by) => select(by > 0 ? marks.find((i) => i > selected()) ?? marks[0] : [...marks].reverse().find((i) => i < selected()) ?? marks[marks.length - 1]);
+const advance = (by) => select(shown[Math.max(0, Math.min(shown.length - 1, shown.indexOf(selected()) + by))]);
+const jump = (by) => select(by > 0 ? markers.find((i) => i > selected()) ?? markers[0] : [...markers].reverse().find((i) => i < selected()) ?? markers[markers.length - 1]);
 
-// The lane of each call: its client's, or its key's where one client is shown. Clients that take turns, as those do that
-// get a new name after every failure, would fill the page: then each call takes the first lane that is free.
+// Assigns one lane per client, or per key if a single client is shown. Clients that get a new name after every failure
+// would fill the page, so above this limit each operation takes the first free lane.
 const LANES = 24;
 function laneNames(calls, byKey) {
   const own = new Map(calls.map((i) => [i, byKey ? key(i) : client(i)]));
@@ -68,26 +68,26 @@ function laneNames(calls, byKey) {
   }
   return [own, free.map((_, lane) => ' '.repeat(lane))];
 }
-// Call by call, the moments at which one begins or ends are only so far apart as the words between them need, so that a
-// microsecond is as legible as an hour.
+// Positions for the event-order axis. Invocations and returns are spaced to fit the labels, so that a microsecond is as
+// legible as an hour.
 function columns(c, calls, moments) {
   const at = moments.map((_, index) => index * 6);
   if (calls.length > 200) return at;
   for (const i of calls) {
-    const [begin, end] = [place(moments, from[i]), place(moments, to[i])];
-    const lacks = Math.min(c.measureText(words(i)).width, 110) + 18 - (at[end] - at[begin]);
-    if (end < at.length && lacks > 0) for (let later = end; later < at.length; later++) at[later] += lacks;
+    const [begin, end] = [lowerBound(moments, from[i]), lowerBound(moments, to[i])];
+    const shortfall = Math.min(c.measureText(label(i)).width, 110) + 18 - (at[end] - at[begin]);
+    if (end < at.length && shortfall > 0) for (let later = end; later < at.length; later++) at[later] += shortfall;
   }
   return at;
 }
 function bars(id, calls, { byTime, here, order, byKey }) {
   const [lane, lanes] = laneNames(calls, byKey);
   const name = (i) => lane.get(i);
-  const [c, width] = sheet(id, lanes.length * 24 + 26);
+  const [c, width] = setupCanvas(id, lanes.length * 24 + 26);
   const moments = [...new Set(calls.flatMap((i) => [from[i], to[i]]).filter(Number.isFinite))].sort((a, b) => a - b);
   const gutter = Math.min(140, 14 + Math.max(0, ...lanes.map((lane) => c.measureText(lane.trim()).width)));
   const at = byTime ? [] : columns(c, calls, moments);
-  const unit = (time) => (byTime ? time : at[place(moments, time)] ?? Infinity);
+  const unit = (time) => (byTime ? time : at[lowerBound(moments, time)] ?? Infinity);
   const [first, last] = byTime ? [moments[0], moments[moments.length - 1]] : [0, at[at.length - 1]];
   const X = (at) => gutter + ((Math.min(unit(at), last) - first) / Math.max(last - first, 1)) * (width - gutter - 30);
   c.fillStyle = C.soft;
@@ -106,10 +106,10 @@ function bars(id, calls, { byTime, here, order, byKey }) {
   const next = new Map();
   for (const i of [...calls].reverse()) {
     if (Y(i) < 22) continue;
-    // An open call runs on to the next one of its client, or out of the picture.
+    // An operation that never returned extends to the next one on its lane, or to the right edge.
     const end = to[i] === Infinity ? Math.min(next.get(name(i)) ?? width, width) : X(to[i]);
     next.set(name(i), X(from[i]));
-    bar(c, [X(from[i]), end], Y(i), 20, OUTCOMES[O.outcome[i]], words(i), wrong.has(i));
+    bar(c, [X(from[i]), end], Y(i), 20, OUTCOMES[O.outcome[i]], label(i), badOps.has(i));
     if (i === here) {
       c.strokeStyle = C.ink;
       c.lineWidth = 2;
@@ -119,7 +119,7 @@ function bars(id, calls, { byTime, here, order, byKey }) {
   if (order) drawOrder(c, calls, X, Y);
   return { X, Y };
 }
-// An order that explains every answer: each call takes effect at one moment, none before the one in front of it.
+// Draws a valid linearization. Each operation takes effect at one point, no earlier than its predecessor.
 function drawOrder(c, calls, X, Y) {
   let [moment, last] = [-Infinity, null];
   for (const i of calls.filter((i) => O.order[i]).sort((a, b) => O.key[a] - O.key[b] || O.order[a] - O.order[b])) {
@@ -139,28 +139,28 @@ function findings() {
   $('findings').replaceChildren(...D.findings.slice(0, 3).flatMap((finding, at) => [
     el('h2', null, el('span', { class: 'bad' }, '✗ '), finding.key == null ? '' : `key ${K[finding.key][0]}  `, el('span', { class: 'soft' }, finding.name)),
     el('p', null, finding.words),
-    el('canvas', { id: 'finding' + at, role: 'img', 'aria-label': finding.operations.map((i) => `${client(i)} ${words(i)}`).join(', ') }),
-    finding.all > finding.operations.length ? el('p', { class: 'soft' }, `${grouped(finding.all - finding.operations.length)} more calls belong to it; --minimize may make it small.`) : '',
+    el('canvas', { id: 'finding' + at, role: 'img', 'aria-label': finding.operations.map((i) => `${client(i)} ${label(i)}`).join(', ') }),
+    finding.all > finding.operations.length ? el('p', { class: 'soft' }, `${grouped(finding.all - finding.operations.length)} more operations are involved; --minimize may reduce the counterexample.`) : '',
   ]), D.findings.length > 3 ? el('p', null, 'Also: ', D.findings.slice(3).flatMap((finding) => [el('button', { class: 'link', click: () => select(Math.max(...finding.operations)) }, `${finding.key == null ? '' : K[finding.key][0]} ${finding.name}`), ' '])) : '');
   D.findings.slice(0, 3).forEach((finding, at) => finding.operations.length && bars('finding' + at, finding.operations.slice().sort((a, b) => a - b), {}));
 }
 
-// Plots: time to the right, latency up by powers of ten.
+// Plots over time. Latency uses a logarithmic scale.
 const STYLES = [['ok', []], ['need', [6, 3]], ['strip', [2, 3]], ['unknown', [8, 3, 2, 3]], ['bad', [1, 2]]];
 const P = D.plots;
 function plot(id, series, top, bottom, show, log) {
-  const [c, width] = sheet(id, 190);
+  const [c, width] = setupCanvas(id, 190);
   const count = P.kinds.length ? P.kinds[0].ok.length : 0;
-  const many = Math.max(1, ...P.kinds.flatMap((kind) => ['ok', 'failed', 'unknown'].map((name) => kind[name].reduce((last, value, at) => (value ? at + 1 : last), 0))));
-  const [up, X] = [(value) => (log ? Math.log10(Math.max(value, 1)) : value), (at) => 60 + (at / many) * (width - 130)];
+  const size = Math.max(1, ...P.kinds.flatMap((kind) => ['ok', 'failed', 'unknown'].map((name) => kind[name].reduce((last, value, at) => (value ? at + 1 : last), 0))));
+  const [up, X] = [(value) => (log ? Math.log10(Math.max(value, 1)) : value), (at) => 60 + (at / size) * (width - 130)];
   const Y = (value) => 166 - ((up(value) - up(bottom)) / Math.max(up(top) - up(bottom), 1e-9)) * 150;
-  const marks = log ? ticks(up(bottom), up(top), 6).filter(Number.isInteger).map((power) => 10 ** power) : ticks(bottom, top, 5);
+  const markers = log ? ticks(up(bottom), up(top), 6).filter(Number.isInteger).map((power) => 10 ** power) : ticks(bottom, top, 5);
   c.fillStyle = C.soft;
-  for (const mark of marks) {
+  for (const mark of markers) {
     line(c, 60, Y(mark), width - 70, Y(mark), C.line);
     c.fillText(show(mark), 2, Y(mark));
   }
-  for (const tick of ticks(P.from, P.from + many * P.step, Math.max(2, width / 140))) c.fillText(time(tick), X((tick - P.from) / P.step), 180);
+  for (const tick of ticks(P.from, P.from + size * P.step, Math.max(2, width / 140))) c.fillText(time(tick), X((tick - P.from) / P.step), 180);
   const taken = [];
   series.forEach(({ name, values, colour, dash }) => {
     c.strokeStyle = C[colour];
@@ -168,11 +168,11 @@ function plot(id, series, top, bottom, show, log) {
     c.setLineDash(dash);
     c.beginPath();
     let end = null;
-    values.slice(0, Math.min(many, count)).forEach((value, at) => {
+    values.slice(0, Math.min(size, count)).forEach((value, at) => {
       if (value == null) return;
       end = Y(value);
       c.lineTo(X(at + 0.5), end);
-      // Alone among empty steps it would be invisible.
+      // Draw an isolated point as a square, because it has no line segment.
       if (values[at - 1] != null || values[at + 1] != null) return;
       c.rect(X(at + 0.5) - 1, end - 1, 2, 2);
       c.moveTo(X(at + 0.5), end);
@@ -189,11 +189,11 @@ function plot(id, series, top, bottom, show, log) {
   });
 }
 function plots() {
-  const latencies = P.kinds.filter((kind) => kind.latency).flatMap((kind, at) => [[0, 'half'], [2, '99 %']].map(([quantile, name]) => ({ name: `${kind.name} ${name}`, values: kind.latency.map((all) => all && all[quantile]), colour: STYLES[at % 5][0], dash: quantile ? [3, 3] : [] })));
+  const latencies = P.kinds.filter((kind) => kind.latency).flatMap((kind, at) => [[0, 'p50'], [2, 'p99']].map(([quantile, name]) => ({ name: `${kind.name} ${name}`, values: kind.latency.map((all) => all && all[quantile]), colour: STYLES[at % 5][0], dash: quantile ? [3, 3] : [] })));
   const all = latencies.flatMap(({ values }) => values).filter((value) => value != null);
-  // Whole powers of ten around all of them.
+  // Round the axis limits outward to powers of ten.
   const power = (pick, round) => 10 ** round(Math.log10(Math.max(1, all.reduce((a, b) => pick(a, b)))));
-  if (all.length) plot('latency', latencies, power(Math.max, (up) => Math.floor(up) + 1), power(Math.min, Math.floor), span, true);
+  if (all.length) plot('latency', latencies, power(Math.max, (up) => Math.floor(up) + 1), power(Math.min, Math.floor), duration, true);
   const second = UNIT / P.step;
   const rates = P.kinds.flatMap((kind, at) => ['ok', 'failed', 'unknown'].filter((name) => kind[name].some(Boolean)).map((name, way) => ({ name: `${kind.name} ${name}`, values: kind[name].map((count) => count * second), colour: name === 'unknown' ? 'unknown' : name === 'failed' ? 'bad' : STYLES[at % 5][0], dash: way ? [2, 2] : [] })));
   const most = rates.flatMap(({ values }) => values).reduce((a, b) => Math.max(a, b), 0);
@@ -202,26 +202,26 @@ function plots() {
 
 function tables() {
   const sum = (list) => list.reduce((a, b) => a + b, 0);
-  table('sums', ['call', '#ok', '#failed', '#unknown', '#half', '#95 %', '#99 %', '#longest'], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || ['', '', '', '']).map((value) => number(value === '' ? '' : span(value))))));
+  table('sums', ['operation', '#ok', '#failed', '#unknown', '#p50', '#p95', '#p99', '#max'], P.kinds.map((kind) => row(kind.name, number(sum(kind.ok)), number(sum(kind.failed)), number(sum(kind.unknown)), (kind.all || ['', '', '', '']).map((value) => number(value === '' ? '' : duration(value))))));
   const here = new Map();
   O.key.forEach((at) => here.set(at, (here.get(at) || 0) + 1));
   const listed = K.slice(0, 1000);
-  table('keys', ['key', 'verdict', '#calls', '#here', 'judged by'], listed.map(([name, verdict, count, method, ended], at) => row(el('button', { class: 'link', click: () => look({ key: name, client: '', op: '', at: '', many: '' }) }, name || '(the only one)'), el('td', { class: verdict === 'violation' ? 'bad' : verdict === 'unknown' ? 'unknown' : '' }, (verdict || '') + (ended ? ` (${ended})` : '')), number(count ?? ''), number(here.get(at) || 0), method || '')));
-  if (D.key_count > listed.length) $('keys').append(row(el('td', { colspan: 5, class: 'soft' }, `and ${counted(D.key_count - listed.length, 'key')} more`)));
+  table('keys', ['key', 'verdict', '#operations', '#in this file', 'method'], listed.map(([name, verdict, count, method, ended], at) => row(el('button', { class: 'link', click: () => setView({ key: name, client: '', op: '', at: '', many: '' }) }, name || '(unnamed)'), el('td', { class: verdict === 'violation' ? 'bad' : verdict === 'unknown' ? 'unknown' : '' }, (verdict || '') + (ended ? ` (${ended})` : '')), number(count ?? ''), number(here.get(at) || 0), method || '')));
+  if (D.key_count > listed.length) $('keys').append(row(el('td', { colspan: 5, class: 'soft' }, `and ${counted(D.key_count - listed.length, 'more key')}`)));
 }
 const ROWS = 200;
 function list(calls, here) {
   const first = Math.max(0, Math.min(calls.indexOf(here) - ROWS / 2, calls.length - ROWS));
-  table('operations', ['client', 'key', 'call', 'outcome', '#from', '#to', '#place', '#line'], calls.slice(first, first + ROWS).map((i) => el('tr', { tabindex: 0, 'data-op': i, 'aria-selected': i === here && 'true', click: () => select(i), keydown: (event) => event.key === 'Enter' && select(i) },
-    el('td', null, client(i)), el('td', null, key(i)), el('td', { class: wrong.has(i) && 'bad' }, words(i)), el('td', { class: OUTCOMES[O.outcome[i]] === 'unknown' && 'unknown' }, OUTCOMES[O.outcome[i]]), number(time(from[i])), number(time(to[i])), number(O.order[i] || ''), number(lines[i] ? String(lines[i]) : ''))));
+  table('operations', ['client', 'key', 'operation', 'outcome', '#invoked', '#returned', '#order', '#line'], calls.slice(first, first + ROWS).map((i) => el('tr', { tabindex: 0, 'data-op': i, 'aria-selected': i === here && 'true', click: () => select(i), keydown: (event) => event.key === 'Enter' && select(i) },
+    el('td', null, client(i)), el('td', null, key(i)), el('td', { class: badOps.has(i) && 'bad' }, label(i)), el('td', { class: OUTCOMES[O.outcome[i]] === 'unknown' && 'unknown' }, OUTCOMES[O.outcome[i]]), number(time(from[i])), number(time(to[i])), number(O.order[i] || ''), number(lines[i] ? String(lines[i]) : ''))));
 }
 
 const options = (id, first, names) => $(id).append(...first, ...names.slice(0, 2000).map((name) => el('option', { value: name }, name)));
 options('key', [], K.map(([name]) => name).filter(Boolean));
 options('client', [el('option', { value: '' }, 'all')], D.clients.slice(1).sort((a, b) => a.localeCompare(b, 'en', { numeric: true })));
 $('key').prepend(el('option', { value: '*' }, 'all'));
-$('key').addEventListener('input', (event) => look({ key: event.target.value, op: '', at: '', many: '' }));
-$('client').addEventListener('input', (event) => look({ client: event.target.value, key: view.key ?? '*', op: '', at: '', many: '' }));
+$('key').addEventListener('input', (event) => setView({ key: event.target.value, op: '', at: '', many: '' }));
+$('client').addEventListener('input', (event) => setView({ client: event.target.value, key: view.key ?? '*', op: '', at: '', many: '' }));
 const fields = [control('axis', 'axis'), control('order', 'order'), control('filter', 'filter')];
 $('closer').addEventListener('click', () => zoom(0.5));
 $('wider').addEventListener('click', () => zoom(2));
@@ -230,30 +230,30 @@ $('later').addEventListener('click', () => zoom(1, 0.8));
 let drawn = { X: () => 0, Y: () => 0 };
 $('diagram').addEventListener('click', (event) => {
   const [x, y] = [event.offsetX, event.offsetY];
-  const [first, many] = stretch();
-  select(shown.slice(first, first + many).filter((i) => drawn.Y(i) <= y && drawn.Y(i) + 24 > y && drawn.X(from[i]) <= x + 2).pop());
+  const [first, size] = viewport();
+  select(shown.slice(first, first + size).filter((i) => drawn.Y(i) <= y && drawn.Y(i) + 24 > y && drawn.X(from[i]) <= x + 2).pop());
 });
 keys([
-  ['ArrowLeft ArrowRight', 'one call back or on; with Shift ten', (event) => walk((event.key === 'ArrowLeft' ? -1 : 1) * (event.shiftKey ? 10 : 1))],
+  ['ArrowLeft ArrowRight', 'previous or next operation (Shift: 10)', (event) => advance((event.key === 'ArrowLeft' ? -1 : 1) * (event.shiftKey ? 10 : 1))],
   ['n', 'next finding', () => jump(1)],
   ['N', 'previous finding', () => jump(-1)],
   ['f /', 'filter', () => $('filter').focus()],
-  ['+ -', 'closer, wider', (event) => zoom(event.key === '+' ? 0.5 : 2)],
-  ['a', 'call by call, or by time', () => look({ axis: view.axis ? '' : 'time' })],
-  ['o', 'an order that fits, where there is one', () => look({ order: view.order ? '' : 1 })],
+  ['+ -', 'zoom in or out', (event) => zoom(event.key === '+' ? 0.5 : 2)],
+  ['a', 'toggle time axis', () => setView({ axis: view.axis ? '' : 'time' })],
+  ['o', 'toggle the linearization, if there is one', () => setView({ order: view.order ? '' : 1 })],
   HELP,
 ]);
 tables();
-begin(() => {
-  choose();
+startPage(() => {
+  applyFilter();
   fields.forEach((show) => show());
   [$('key').value, $('client').value] = [wantedKey() < 0 ? '*' : K[wantedKey()][0], view.client || ''];
-  const [[first, many], here] = [stretch(), selected()];
-  const calls = shown.slice(first, first + many);
+  const [[first, size], here] = [viewport(), selected()];
+  const calls = shown.slice(first, first + size);
   findings();
   drawn = bars('diagram', calls, { byTime: view.axis === 'time', here, order: view.order, byKey: view.client && wantedKey() < 0 });
-  $('chosen').textContent = here < 0 ? '' : `${client(here)}  ${key(here)}  ${words(here)}  ${OUTCOMES[O.outcome[here]]}  ${time(from[here])} – ${time(to[here])}${lines[here] ? `  line ${lines[here]}` : ''}${D.origin ? `  (times count from ${D.origin})` : ''}`;
+  $('chosen').textContent = here < 0 ? '' : `${client(here)}  ${key(here)}  ${label(here)}  ${OUTCOMES[O.outcome[here]]}  ${time(from[here])} – ${time(to[here])}${lines[here] ? `  line ${lines[here]}` : ''}${D.origin ? `  (times are relative to ${D.origin})` : ''}`;
   list(calls, here);
   plots();
-  $('status').textContent = `${counted(calls.length, 'call')} of ${grouped(shown.length)}${wantedKey() < 0 ? '' : ` on key ${K[wantedKey()][0]}`}`;
+  $('status').textContent = `${counted(calls.length, 'operation')} of ${grouped(shown.length)}${wantedKey() < 0 ? '' : ` on key ${K[wantedKey()][0]}`}`;
 });

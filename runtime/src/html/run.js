@@ -1,30 +1,31 @@
-// A run as a space-time diagram. An event lies on the lane of its client, its node, or the faults; what caused it (the
-// sending of its message, the step before of its operation) and what came before it on its lane are its past.
+// Space-time diagram of a run, with one lane per client, one per node and one for faults. An event's causal past is the
+// transitive closure of its cause (a send, or its operation's previous step) and its predecessor on the lane.
 const [T, E, N] = [D.texts, D.events, D.events.kind.length];
-const [step, at] = [sums(E.step), sums(E.at)];
+const [step, at] = [undelta(E.step), undelta(E.at)];
 const FAULTS = D.clients.length;
 const opOf = new Map(D.ops.op.map((op, index) => [op, index]));
-const lanes = [...D.clients.map((client) => 'c' + client), 'faults', ...Array.from({ length: D.nodes }, (_, node) => 'n' + (node + 1))];
+const NODES = Array.from({ length: D.nodes }, (_, node) => 'n' + (node + 1));
+const lanes = [...D.clients.map((client) => 'c' + client), 'faults', ...NODES];
 const laneOf = (i) => (E.client[i] && opOf.has(E.op[i]) ? D.ops.client[opOf.get(E.op[i])] : E.fault[i] || !E.node[i] ? FAULTS : FAULTS + E.node[i]);
-const told = (head, tail, message) => T[head].replace('\x01', D.messages[message]) + (tail ? '  ' + T[tail] : '');
-const deeds = (i) => {
+const format = (head, tail, message) => T[head].replace('\x01', D.messages[message]) + (tail ? '  ' + T[tail] : '');
+const actions = (i) => {
   const all = [];
   for (let from = 0, flat = E.then[i]; from < flat.length; from += 6) {
     const [node, message, lost, op, head, tail] = flat.slice(from, from + 6);
-    all.push({ node, message, lost, op, words: told(head, tail, message) });
+    all.push({ node, message, lost, op, words: format(head, tail, message) });
   }
   return all;
 };
-const words = (i) => told(E.words[i], E.about[i], E.message[i]);
+const label = (i) => format(E.words[i], E.about[i], E.message[i]);
 const seconds = (micros) => (micros / 1e6).toFixed(6) + 's';
 
-// Causes, ends of messages that were lost, and where each operation begins and ends.
+// Indexes causes, lost messages and the first and last event of each operation.
 const [before, cause, lane] = [new Int32Array(N).fill(-1), new Int32Array(N).fill(-1), new Int32Array(N)];
 const [lost, spans, leads] = [[], new Map(), new Map()];
 {
   const [sent, ofOp, last] = [new Map(), new Map(), []];
-  // A client asks when it has heard of its operation before, which may be long after the next one is due.
-  const asked = (op, i) => {
+  // A client invokes an operation only after the previous one returns, which may be long after it was scheduled.
+  const invokedAt = (op, i) => {
     const from = opOf.has(op) ? D.ops.from[opOf.get(op)] : -1;
     if (!(i >= 0) || !E.client[i] || at[i] >= from) return i;
     let earlier = last[lane[i]];
@@ -34,11 +35,11 @@ const [lost, spans, leads] = [[], new Map(), new Map()];
   for (let i = 0; i < N; i++) {
     const [op, message, own] = [E.op[i], E.message[i], laneOf(i)];
     lane[i] = own;
-    // A fault is part of the life of the node that it meets.
-    const life = E.fault[i] && E.node[i] ? FAULTS + E.node[i] : own;
-    before[i] = last[life] ?? -1;
-    last[life] = i;
-    cause[i] = (message ? sent.get(message) : op >= 0 ? asked(op, ofOp.get(op)) : -1) ?? -1;
+    // A fault belongs to the history of the node that it affects.
+    const owner = E.fault[i] && E.node[i] ? FAULTS + E.node[i] : own;
+    before[i] = last[owner] ?? -1;
+    last[owner] = i;
+    cause[i] = (message ? sent.get(message) : op >= 0 ? invokedAt(op, ofOp.get(op)) : -1) ?? -1;
     if (cause[i] >= 0) leads.set(cause[i], [...(leads.get(cause[i]) || []), i]);
     for (let from = 0, flat = E.then[i]; from < flat.length; from += 6) {
       if (flat[from + 1] && flat[from]) sent.set(flat[from + 1], i);
@@ -47,30 +48,30 @@ const [lost, spans, leads] = [[], new Map(), new Map()];
     }
     if (op >= 0) {
       ofOp.set(op, i);
-      // A client's patience may end long after its operation has.
+      // A client's timeout may fire long after its operation has returned.
       const until = opOf.has(op) ? D.ops.to[opOf.get(op)] : -1;
-      if (E.client[i] && (until < 0 || at[i] <= until)) spans.set(op, [asked(op, (spans.get(op) || [i])[0]), i]);
+      if (E.client[i] && (until < 0 || at[i] <= until)) spans.set(op, [invokedAt(op, (spans.get(op) || [i])[0]), i]);
     }
   }
 }
-const ends = (message) => D.messages[message].match(/n(\d+)>n(\d+)/).slice(1).map((node) => FAULTS + Number(node));
-// An operation whose outcome stays unknown is open until its client begins another.
+const endpoints = (message) => D.messages[message].match(/n(\d+)>n(\d+)/).slice(1).map((node) => FAULTS + Number(node));
+// An operation with an unknown outcome stays open until its client's next one.
 const open = new Map();
 {
   const next = new Map();
   const byTime = D.ops.op.map((_, index) => index).sort((a, b) => D.ops.from[b] - D.ops.from[a]);
   for (const index of byTime) {
     if (D.ops.to[index] < 0) open.set(index, next.get(D.ops.client[index]) ?? N);
-    next.set(D.ops.client[index], (spans.get(D.ops.op[index]) || [place(at, D.ops.from[index])])[0]);
+    next.set(D.ops.client[index], (spans.get(D.ops.op[index]) || [lowerBound(at, D.ops.from[index])])[0]);
   }
 }
-// Where the anomalies are: the last events of the operations that they name, and the end of the run.
-const wrong = new Set(D.anomalies.flatMap((anomaly) => anomaly.ops));
-const marks = [...new Set([...wrong].filter((op) => spans.has(op)).map((op) => spans.get(op)[1]).concat(D.anomalies.length && D.ends && N ? [N - 1] : []))].sort((a, b) => a - b);
+// Anomalies are marked at the last event of each operation involved, and at the end of the run.
+const badOps = new Set(D.anomalies.flatMap((anomaly) => anomaly.ops));
+const flagged = [...new Set([...badOps].filter((op) => spans.has(op)).map((op) => spans.get(op)[1]).concat(D.anomalies.length && D.ends && N ? [N - 1] : []))].sort((a, b) => a - b);
 const needed = new Set();
 if (D.necessary) {
   const { steps, ops, faults } = D.necessary;
-  const isNeeded = (i) => steps.includes(step[i]) || (E.client[i] && ops.includes(E.op[i])) || (T[E.kind[i]] === 'begin' && faults.some((fault) => words(i).endsWith(fault)));
+  const isNeeded = (i) => steps.includes(step[i]) || (E.client[i] && ops.includes(E.op[i])) || (T[E.kind[i]] === 'begin' && faults.some((fault) => label(i).endsWith(fault)));
   for (let i = 0; i < N; i++) if (isNeeded(i)) needed.add(i);
 }
 function pastOf(anchors) {
@@ -84,23 +85,23 @@ function pastOf(anchors) {
   return past;
 }
 
-const indexOf = (wanted) => Math.min(place(step, Number(wanted)), N - 1);
-// At first the last anomaly; where there is none, the first operation that did something.
+const indexOf = (wanted) => Math.min(lowerBound(step, Number(wanted)), N - 1);
+// Initial selection: the last anomaly, or else the first successful operation.
 const first = D.ops.op.findIndex((op, index) => T[D.ops.ending[index]] === 'ok' && spans.has(op));
-const start = marks[marks.length - 1] ?? (first < 0 ? 0 : spans.get(D.ops.op[first])[0]);
+const start = flagged[flagged.length - 1] ?? (first < 0 ? 0 : spans.get(D.ops.op[first])[0]);
 const selected = () => ('step' in view ? indexOf(view.step) : start);
-let [shown, rank, past, chosen] = [[], [], [], null];
-// Which events are shown, and how many of them come before each.
-function choose() {
-  // Where nothing is wrong, the past is that of the event at hand.
-  if (view.show === 'past' && !marks.length) view.of ??= String(step[selected()]);
-  past = pastOf(view.of ? [indexOf(view.of)] : marks.length ? marks : [selected()]);
+let [shown, rank, past, filterKey] = [[], [], [], null];
+// Computes the visible events and each event's rank among them.
+function applyFilter() {
+  // Without an anomaly, show the causal past of the selected event.
+  if (view.show === 'past' && !flagged.length) view.of ??= String(step[selected()]);
+  past = pastOf(view.of ? [indexOf(view.of)] : flagged.length ? flagged : [selected()]);
   const key = [view.show, view.filter, view.of].join('\n');
-  if (key === chosen) return;
-  chosen = key;
+  if (key === filterKey) return;
+  filterKey = key;
   const terms = (view.filter || '').toLowerCase().split(/\s+/).filter(Boolean);
-  const wanted = (i) => terms.every((term) => hay(i).includes(term));
-  const fits = { past: (i) => past[i] || needed.has(i), necessary: (i) => needed.has(i) || marks.includes(i) }[view.show];
+  const wanted = (i) => terms.every((term) => searchText(i).includes(term));
+  const fits = { past: (i) => past[i] || needed.has(i), necessary: (i) => needed.has(i) || flagged.includes(i) }[view.show];
   [shown, rank] = [[], new Int32Array(N + 1)];
   for (let i = 0; i < N; i++) {
     rank[i] = shown.length;
@@ -109,11 +110,11 @@ function choose() {
   rank[N] = shown.length;
 }
 const texts = [];
-const hay = (i) => (texts[i] ??= [lanes[lane[i]], T[E.kind[i]], E.op[i] >= 0 ? 'op' + E.op[i] + ' ' : '', words(i), ...deeds(i).map((deed) => deed.words)].join(' ').toLowerCase());
+const searchText = (i) => (texts[i] ??= [lanes[lane[i]], T[E.kind[i]], E.op[i] >= 0 ? 'op' + E.op[i] + ' ' : '', label(i), ...actions(i).map((action) => action.words)].join(' ').toLowerCase());
 
-// The stretch that is drawn, as places among the events shown. Without one in the address it lies around the selected event.
+// The viewport is a range of ranks. It surrounds the selected event unless the URL sets it.
 const WIDTH = Math.max(28, Math.min(110, Math.round($('diagram').clientWidth / 12)));
-function stretch() {
+function viewport() {
   const most = Math.max(shown.length - 1, 1);
   if ('from' in view) return [rank[indexOf(view.from)], Math.max(rank[indexOf(view.to)], rank[indexOf(view.from)] + 1)];
   if (most < WIDTH * 1.6) return [0, most];
@@ -124,42 +125,42 @@ function pan(from, to) {
   const most = shown.length - 1;
   const width = Math.min(Math.max(Math.round(to - from), 4), most);
   const first = Math.max(0, Math.min(Math.round(from), most - width));
-  if (most > 0) look({ from: step[shown[first]], to: step[shown[first + width]] });
+  if (most > 0) setView({ from: step[shown[first]], to: step[shown[first + width]] });
 }
 function zoom(times) {
-  const [[from, to], here] = [stretch(), rank[selected()]];
+  const [[from, to], here] = [viewport(), rank[selected()]];
   const around = here >= from && here <= to ? here : (from + to) / 2;
   pan(around - (around - from) * times, around + (to - around) * times);
 }
 function select(i) {
   if (i == null || i < 0 || i >= N) return;
-  const [[from, to], here] = [stretch(), rank[i]];
+  const [[from, to], here] = [viewport(), rank[i]];
   const changes = { step: step[i] };
   if ('from' in view && (here < from || here > to)) {
     const first = Math.max(0, Math.min(here - ((to - from) >> 1), shown.length - 1 - (to - from)));
     Object.assign(changes, { from: step[shown[first]], to: step[shown[Math.min(first + to - from, shown.length - 1)]] });
   }
-  look(changes);
+  setView(changes);
 }
-const walk = (by) => shown.length && select(shown[Math.max(0, Math.min(shown.length - 1, rank[selected()] + (by < 0 || shown[rank[selected()]] === selected() ? by : by - 1)))]);
+const advance = (by) => shown.length && select(shown[Math.max(0, Math.min(shown.length - 1, rank[selected()] + (by < 0 || shown[rank[selected()]] === selected() ? by : by - 1)))]);
 function jump(by) {
-  const next = by > 0 ? marks.find((i) => i > selected()) ?? marks[0] : [...marks].reverse().find((i) => i < selected()) ?? marks[marks.length - 1];
+  const next = by > 0 ? flagged.find((i) => i > selected()) ?? flagged[0] : [...flagged].reverse().find((i) => i < selected()) ?? flagged[flagged.length - 1];
   select(next);
 }
 function find(by) {
   const [wanted, most] = [(view.find || '').toLowerCase(), shown.length];
   if (!wanted) return;
-  for (let far = 1; far <= most; far++) {
-    const i = shown[(((rank[selected()] + far * by) % most) + most) % most];
-    if (hay(i).includes(wanted)) return select(i);
+  for (let dist = 1; dist <= most; dist++) {
+    const i = shown[(((rank[selected()] + dist * by) % most) + most) % most];
+    if (searchText(i).includes(wanted)) return select(i);
   }
 }
 
-// Geometry: x from events or times, y from lanes.
+// Layout: X maps an event to its position, Y a lane.
 const GUTTER = 52;
 let [X, Y, width, rows] = [() => 0, [], 0, 1];
 function measure() {
-  const [from, to] = stretch();
+  const [from, to] = viewport();
   const byTime = view.axis === 'time';
   const unit = (i) => (byTime ? (i >= N ? at[N - 1] + 1 : at[i]) : rank[i]);
   const [first, last] = [unit(shown[from] ?? 0), unit(shown[Math.min(to, shown.length - 1)] ?? N)];
@@ -178,14 +179,14 @@ function heights() {
   });
   return [client, node, y + 4];
 }
-const stepX = (wanted) => X(place(step, wanted));
+const stepX = (wanted) => X(lowerBound(step, wanted));
 
 function diagram() {
   let c;
   width = $('diagram').clientWidth;
   const packed = packFaults();
   const [client, node, height] = heights();
-  [c, width] = sheet('diagram', height);
+  [c, width] = setupCanvas('diagram', height);
   const [from, to, times] = measure();
   const visible = (i, j) => X(j) >= GUTTER && X(i) <= width;
   drawTimes(c, from, to, times, height);
@@ -193,9 +194,9 @@ function diagram() {
   lanes.forEach((_, index) => line(c, GUTTER, Y[index], width, Y[index], C.line));
   drawConditions(c);
   D.ops.op.forEach((op, index) => {
-    const [first, last] = spans.get(op) || [place(at, D.ops.from[index]), place(at, D.ops.to[index])];
+    const [first, last] = spans.get(op) || [lowerBound(at, D.ops.from[index]), lowerBound(at, D.ops.to[index])];
     const end = open.get(index) ?? last;
-    if (visible(first, end)) bar(c, [Math.max(X(first), GUTTER), Math.min(X(end), width + 9)], Y[D.ops.client[index]] - client / 2 + 2, client - 4, T[D.ops.ending[index]], T[D.ops.words[index]], wrong.has(op));
+    if (visible(first, end)) bar(c, [Math.max(X(first), GUTTER), Math.min(X(end), width + 9)], Y[D.ops.client[index]] - client / 2 + 2, client - 4, T[D.ops.ending[index]], T[D.ops.words[index]], badOps.has(op));
   });
   drawFaults(c, packed);
   drawMessages(c, visible);
@@ -234,7 +235,7 @@ function drawTimes(c, from, to, times, height) {
     free = x + 110;
   }
 }
-// Nothing passes between two lanes while the space between them is filled; in one direction only, it is half as high.
+// Draws a network partition as a band between two lanes, at half height if it is one-way.
 function drawCuts(c, node) {
   D.cuts.forEach(([since, flat], index) => {
     const [x0, x1] = [Math.max(stepX(since), GUTTER), index + 1 < D.cuts.length ? stepX(D.cuts[index + 1][0]) : X(N)];
@@ -251,7 +252,7 @@ function drawCuts(c, node) {
       [top + less, bottom - less].forEach((y) => line(c, x0, y, x1, y, C.cutline, 1, [4, 3]));
     };
     for (let a = 1; a < D.nodes; a++) if (both(a, a + 1)) band(a, a + 1, both(a, a + 1) / 2);
-    // Two that are apart, and all between them reach their neighbours.
+    // Non-adjacent nodes that are partitioned while the links between adjacent lanes work.
     for (let a = 1; a < D.nodes; a++) {
       for (let b = a + 2; b <= D.nodes && !both(b - 1, b) && !both(a, a + 1); b++) if (both(a, b)) band(a, b, 0.9);
     }
@@ -270,16 +271,16 @@ function drawConditions(c) {
       }
       hatch(c, x0, y - 7, x1 - x0, 14, name === 'down' ? C.bad : C.line);
       if (name === 'down' && stepX(since) > GUTTER) cross(c, x0, y, 5, C.bad);
-      const room = fit(c, name, x1 - x0 - 16);
-      if (!room) return;
+      const space = fit(c, name, x1 - x0 - 16);
+      if (!space) return;
       c.fillStyle = C.bg;
-      c.fillRect(x0 + 8, y - 7, c.measureText(room).width + 6, 14);
+      c.fillRect(x0 + 8, y - 7, c.measureText(space).width + 6, 14);
       c.fillStyle = C.ink;
-      c.fillText(room, x0 + 11, y + 1);
+      c.fillText(space, x0 + 11, y + 1);
     });
   });
 }
-// Faults that last side by side lie in rows of their own, as far as there are so many.
+// Overlapping faults get separate rows, up to this limit.
 const ROWS_OF_FAULTS = 4;
 function packFaults() {
   const free = [];
@@ -296,37 +297,37 @@ function packFaults() {
 function drawFaults(c, packed) {
   const taken = [];
   packed.forEach((row, index) => {
-    const [from, to, words] = [place(at, D.faults.from[index]), D.faults.to[index], T[D.faults.words[index]]];
-    const [x0, x1, y] = [Math.max(X(from), GUTTER), to < 0 ? X(from) + 4 : X(place(at, to)), Y[FAULTS] - rows * 7.5 + row * 15];
+    const [from, to, label] = [lowerBound(at, D.faults.from[index]), D.faults.to[index], T[D.faults.words[index]]];
+    const [x0, x1, y] = [Math.max(X(from), GUTTER), to < 0 ? X(from) + 4 : X(lowerBound(at, to)), Y[FAULTS] - rows * 7.5 + row * 15];
     if (x1 < GUTTER || x0 > width) return;
     c.fillStyle = C.cut;
     c.fillRect(x0, y, Math.max(Math.min(x1, width) - x0, 4), 13);
-    line(c, x0, y, x0, y + 13, D.necessary && D.necessary.faults.includes(words) ? C.need : C.cutline, 3);
+    line(c, x0, y, x0, y + 13, D.necessary && D.necessary.faults.includes(label) ? C.need : C.cutline, 3);
     if (x0 < taken[row]) return;
     taken[row] = Math.min(x1, width);
     c.fillStyle = C.ink;
-    c.fillText(fit(c, words, taken[row] - x0 - 6), x0 + 5, y + 7);
+    c.fillText(fit(c, label, taken[row] - x0 - 6), x0 + 5, y + 7);
   });
 }
 function drawMessages(c, visible) {
   const labels = [];
-  const isClose = stretch()[1] - stretch()[0] < 90;
-  // The kind of a message, where no other word stands yet.
+  const isClose = viewport()[1] - viewport()[0] < 90;
+  // Labels a message with its type, unless that would overlap another label.
   const name = (i, x, y) => {
-    const words = D.messages[E.message[i]].replace(/.*\/|#.*/g, '');
-    const wide = c.measureText(words).width;
+    const label = D.messages[E.message[i]].replace(/.*\/|#.*/g, '');
+    const wide = c.measureText(label).width;
     if (labels.some(([left, top, right]) => Math.abs(top - y) < 12 && x < right && left < x + wide + 4)) return;
     labels.push([x, y, x + wide + 4]);
     c.fillStyle = C.bg;
     c.fillRect(x - 1, y - 6, wide + 2, 12);
     c.fillStyle = colour(i);
-    c.fillText(words, x, y);
+    c.fillText(label, x, y);
   };
   const colour = (i) => (needed.has(i) ? C.need : past[i] ? C.ok : C.msg);
   const isShown = (i) => rank[i] !== rank[i + 1];
   let drawn = [];
   for (let i = 0; i < N; i++) if (cause[i] >= 0 && lane[i] !== lane[cause[i]] && visible(cause[i], i) && (isShown(i) || isShown(cause[i]))) drawn.push(i);
-  // Of those that only pass through, many would hide everything else.
+  // Omit messages that span the whole viewport if there are enough to hide the rest.
   const passes = (i) => X(cause[i]) < GUTTER && X(i) > width;
   if (drawn.filter(passes).length > 40) drawn = drawn.filter((i) => !passes(i));
   for (const isLit of [0, 1]) {
@@ -335,15 +336,15 @@ function drawMessages(c, visible) {
       if (past[i] !== isLit) continue;
       const [x0, y0, x1, y1] = [X(j), Y[lane[j]], X(i), Y[lane[i]]];
       line(c, x0, y0, x1, y1, colour(i), needed.has(i) ? 2.5 : isLit ? 1.6 : 1, E.message[i] ? [] : [2, 2]);
-      const [far, up] = [Math.hypot(x1 - x0, y1 - y0) || 1, y1 > y0 ? 1 : -1];
-      line(c, x1 - ((x1 - x0) * 9) / far - 3, y1 - ((y1 - y0) * 9) / far, x1, y1 - up, colour(i), 1.5);
+      const [dist, up] = [Math.hypot(x1 - x0, y1 - y0) || 1, y1 > y0 ? 1 : -1];
+      line(c, x1 - ((x1 - x0) * 9) / dist - 3, y1 - ((y1 - y0) * 9) / dist, x1, y1 - up, colour(i), 1.5);
       if (E.message[i] && isClose) name(i, x0 + (x1 - x0) * 0.35 + 4, y0 + (y1 - y0) * 0.35);
     }
   }
   for (const [i, message, late] of lost) {
     if (!message || !visible(i, i) || !isShown(i)) continue;
-    const [from, to] = ends(message);
-    // Lost when it was sent: on its way. Lost at the end: the line is there, and ends at the cross.
+    const [from, to] = endpoints(message);
+    // A message dropped at send time gets a stub. One dropped on delivery already has its line.
     const [x, y] = late ? [X(i), Y[to] - Math.sign(Y[to] - Y[from]) * 9] : [X(i) + 14, Y[from] + (Y[to] - Y[from]) * 0.36];
     if (!late) line(c, X(i), Y[from], x, y, C.bad, 1, [4, 2]);
     cross(c, x, y, 4, C.bad);
@@ -352,82 +353,82 @@ function drawMessages(c, visible) {
 function dot(c, i) {
   const [x, y, needs] = [X(i), Y[lane[i]], needed.has(i)];
   if (x < GUTTER) return;
-  c.fillStyle = needs ? C.need : marks.includes(i) ? C.bad : past[i] ? C.ok : C.soft;
+  c.fillStyle = needs ? C.need : flagged.includes(i) ? C.bad : past[i] ? C.ok : C.soft;
   c.beginPath();
   if (needs) [[0, -6], [6, 0], [0, 6], [-6, 0]].forEach(([by, down]) => c.lineTo(x + by, y + down));
-  else c.arc(x, y, marks.includes(i) ? 5 : past[i] ? 3.2 : 2.2, 0, 7);
+  else c.arc(x, y, flagged.includes(i) ? 5 : past[i] ? 3.2 : 2.2, 0, 7);
   c.fill();
 }
 
-// The tables say what the picture shows.
-const go = (i, words) => el('button', { class: 'link', click: () => select(i) }, words ?? `event ${step[i]}`);
+// Tables with the same data as the diagram.
+const link = (i, label) => el('button', { class: 'link', click: () => select(i) }, label ?? `event ${step[i]}`);
 function conditionAt(node, i) {
   const changes = D.conditions[node - 1].filter(([since]) => since <= step[i]);
   return changes.length ? T[changes[changes.length - 1][2]] : 'absent';
 }
 function laneTable(i) {
   const cuts = D.cuts.filter(([since]) => since <= step[i]).pop() || [0, []];
-  const apart = (node) => {
-    const those = [];
-    for (let at = 0; at < cuts[1].length; at += 2) if (cuts[1][at] === node) those.push('n' + cuts[1][at + 1]);
-    return those.length ? `does not reach ${those.join(' ')}` : '';
+  const blocked = (node) => {
+    const peers = [];
+    for (let at = 0; at < cuts[1].length; at += 2) if (cuts[1][at] === node) peers.push('n' + cuts[1][at + 1]);
+    return peers.length ? `cannot reach ${peers.join(' ')}` : '';
   };
   const clients = D.clients.map((name, client) => {
     const open = D.ops.op.findLastIndex((_, op) => D.ops.client[op] === client && D.ops.from[op] <= at[i] && (D.ops.to[op] < 0 || D.ops.to[op] >= at[i]));
     return row('c' + name, open < 0 ? '' : `op ${D.ops.op[open]}  ${T[D.ops.words[open]]}`, open < 0 ? '' : `${T[D.ops.ending[open]]}  ${T[D.ops.note[open]]}`);
   });
-  const nodes = Array.from({ length: D.nodes }, (_, node) => row('n' + (node + 1), el('td', { class: conditionAt(node + 1, i) === 'member' ? '' : 'bad' }, conditionAt(node + 1, i)), apart(node + 1)));
-  table('lanes', ['lane', 'is', ''], [...clients, ...nodes]);
+  const nodes = NODES.map((name, node) => row(name, el('td', { class: conditionAt(node + 1, i) === 'member' ? '' : 'bad' }, conditionAt(node + 1, i)), blocked(node + 1)));
+  table('lanes', ['lane', 'state', 'details'], [...clients, ...nodes]);
 }
 const ROWS = 200;
 function eventTable(i) {
-  const [from, to] = stretch();
+  const [from, to] = viewport();
   const first = Math.max(from, Math.min(rank[i] - ROWS / 2, to - ROWS + 1));
   const listed = shown.slice(first, Math.min(to + 1, first + ROWS));
   $('range').textContent = `Events ${listed.length ? `${step[listed[0]]} to ${step[listed[listed.length - 1]]}` : ''}: ${counted(listed.length, 'row')} of ${grouped(shown.length)}${shown.length < N ? `, ${grouped(N)} without the filter` : ''}`;
-  table('events', ['#event', 'time', 'lane', 'what happens', 'and what follows'], listed.map((event) => el('tr', { tabindex: 0, 'data-step': step[event], 'aria-selected': event === i && 'true', click: () => select(event), keydown: (key) => key.key === 'Enter' && select(event) },
+  table('events', ['#event', 'time', 'lane', 'description', 'effects'], listed.map((event) => el('tr', { tabindex: 0, 'data-step': step[event], 'aria-selected': event === i && 'true', click: () => select(event), keydown: (key) => key.key === 'Enter' && select(event) },
     number(String(step[event])), number(seconds(at[event])), el('td', null, lanes[lane[event]]),
-    el('td', null, marks.includes(event) && el('span', { class: 'bad' }, '✗ '), needed.has(event) && el('span', { class: 'need' }, '◆ '), words(event)),
-    el('td', null, deeds(event).map((deed) => el('div', { class: deed.lost ? 'bad' : null }, deed.words))))));
+    el('td', null, flagged.includes(event) && el('span', { class: 'bad' }, '✗ '), needed.has(event) && el('span', { class: 'need' }, '◆ '), label(event)),
+    el('td', null, actions(event).map((action) => el('div', { class: action.lost ? 'bad' : null }, action.words))))));
 }
 
-// The state of a node after an event: what it was where the states begin, and every change since.
+// Returns a node's state after an event: the base state plus all changes up to it.
 function stateAfter(node, i) {
   const state = new Map();
   const put = (flat) => { for (let at = 0; at < flat.length; at += 2) flat[at + 1] ? state.set(flat[at], flat[at + 1]) : state.delete(flat[at]); };
   put(D.states.base[node - 1]);
-  for (let index = 0; index <= i - D.states.from; index++) for (const [who, ...flat] of D.states.changes[index] || []) if (who === node) put(flat);
+  for (let index = 0; index <= i - D.states.from; index++) for (const [changed, ...flat] of D.states.changes[index] || []) if (changed === node) put(flat);
   return state;
 }
 const CHANGES = 60;
 function changesOf(i) {
   const [from, list] = [D.states ? D.states.from : N, []];
-  if (i < from || i >= from + D.states.changes.length) return [el('p', { class: 'soft' }, `The states of nodes are not in this file here. ${D.walk}, then: until ${step[i]}, changes, show n1`)];
+  if (i < from || i >= from + D.states.changes.length) return [el('p', { class: 'soft' }, `This file has no node states for this event. Run ${D.walk}, then: until ${step[i]}, changes, show n1`)];
   for (const [node, ...flat] of D.states.changes[i - from]) {
     const old = i > from ? stateAfter(node, i - 1) : new Map(pairs(D.states.base[node - 1]));
     const rows = pairs(flat).slice(0, CHANGES).map(([path, value]) => row(T[path], T[old.get(path) || 0] || '–', el('td', null, T[value] || '–')));
     const more = flat.length / 2 - CHANGES;
-    list.push(el('h3', null, `n${node} changes`), el('div', { class: 'scroll' }, el('table', { class: 'changes' }, el('tr', null, ['field', 'before', 'after'].map((name) => el('th', null, name))), rows)), more > 0 && el('p', { class: 'soft' }, `and ${counted(more, 'field')} more`));
+    list.push(el('h3', null, `n${node} changes`), el('div', { class: 'scroll' }, el('table', { class: 'changes' }, el('tr', null, ['field', 'before', 'after'].map((name) => el('th', null, name))), rows)), more > 0 && el('p', { class: 'soft' }, `and ${counted(more, 'more field')}`));
   }
-  return [...(list.length ? list : [el('p', { class: 'soft' }, 'No node changes.')]), ...whole(i)];
+  return [...(list.length ? list : [el('p', { class: 'soft' }, 'No state changes.')]), ...fullState(i)];
 }
 const pairs = (flat) => flat.reduce((all, value, at) => (at % 2 ? all : [...all, [value, flat[at + 1]]]), []);
-function whole(i) {
-  const buttons = Array.from({ length: D.nodes }, (_, node) => el('button', { 'aria-pressed': view.node === 'n' + (node + 1) && 'true', click: () => look({ node: view.node === 'n' + (node + 1) ? '' : 'n' + (node + 1) }) }, 'n' + (node + 1)));
+function fullState(i) {
+  const buttons = NODES.map((name) => el('button', { 'aria-pressed': view.node === name && 'true', click: () => setView({ node: view.node === name ? '' : name }) }, name));
   const node = Number((view.node || '').slice(1));
   const state = node > 0 && node <= D.nodes ? [...stateAfter(node, i)] : [];
-  return [el('nav', null, el('span', { class: 'soft' }, 'All of'), buttons), state.length ? el('div', { class: 'scroll' }, el('table', { id: 'state' }, state.map(([path, value]) => row(T[path], T[value])))) : null];
+  return [el('nav', null, el('span', { class: 'soft' }, 'Full state of'), buttons), state.length ? el('div', { class: 'scroll' }, el('table', { id: 'state' }, state.map(([path, value]) => row(T[path], T[value])))) : null];
 }
 function inspector(i) {
   const [op, index] = [E.op[i], opOf.get(E.op[i])];
-  const broken = marks.includes(i) ? D.anomalies.filter((anomaly) => i === N - 1 || anomaly.ops.includes(op)) : [];
+  const broken = flagged.includes(i) ? D.anomalies.filter((anomaly) => i === N - 1 || anomaly.ops.includes(op)) : [];
   $('event').replaceChildren(
     el('h2', null, `Event ${step[i]}, ${seconds(at[i])}`),
     ...broken.map((anomaly) => el('p', { class: 'bad' }, `✗ ${anomaly.name}: ${anomaly.words}`)),
-    el('p', { class: 'mono' }, needed.has(i) && el('span', { class: 'need' }, '◆ necessary  '), words(i)),
-    el('ul', { class: 'mono' }, deeds(i).map((deed) => el('li', { class: deed.lost ? 'bad' : null }, (deed.node ? `n${deed.node} ` : '') + deed.words))),
+    el('p', { class: 'mono' }, needed.has(i) && el('span', { class: 'need' }, '◆ necessary  '), label(i)),
+    el('ul', { class: 'mono' }, actions(i).map((action) => el('li', { class: action.lost ? 'bad' : null }, (action.node ? `n${action.node} ` : '') + action.words))),
     index == null ? '' : el('p', { class: 'mono' }, `op ${op}: ${T[D.ops.words[index]]}, ${T[D.ops.ending[index]]}  ${T[D.ops.note[index]]}`),
-    el('p', null, cause[i] >= 0 && ['Caused by ', go(cause[i]), '. '], leads.has(i) && ['Leads to ', leads.get(i).slice(0, 12).flatMap((next) => [go(next), ' '])], el('button', { class: 'link', click: () => look({ show: 'past', of: step[i], from: '', to: '' }) }, 'Only what led here')),
+    el('p', null, cause[i] >= 0 && ['Caused by ', link(cause[i]), '. '], leads.has(i) && ['Leads to ', leads.get(i).slice(0, 12).flatMap((next) => [link(next), ' '])], el('button', { class: 'link', click: () => setView({ show: 'past', of: step[i], from: '', to: '' }) }, 'Show causal past')),
     ...changesOf(i).filter(Boolean));
 }
 
@@ -442,8 +443,8 @@ const nearest = (event) => {
   const [x, y] = [event.clientX - box.left, event.clientY - box.top];
   let [best, least] = [-1, 400];
   for (const i of shown) {
-    const far = (X(i) - x) ** 2 + (Y[lane[i]] - y) ** 2;
-    if (far < least) [best, least] = [i, far];
+    const dist = (X(i) - x) ** 2 + (Y[lane[i]] - y) ** 2;
+    if (dist < least) [best, least] = [i, dist];
   }
   if (best >= 0) return best;
   const op = D.ops.op.findIndex((op, index) => spans.has(op) && Math.abs(Y[D.ops.client[index]] - y) < 11 && X(spans.get(op)[0]) <= x && X(D.ops.to[index] < 0 ? N : spans.get(op)[1]) >= x);
@@ -454,28 +455,28 @@ $('diagram').addEventListener('mousemove', (event) => {
   const i = nearest(event);
   $('tip').hidden = i < 0;
   if (i < 0) return;
-  $('tip').textContent = `${step[i]}  ${seconds(at[i])}  ${words(i)}`;
+  $('tip').textContent = `${step[i]}  ${seconds(at[i])}  ${label(i)}`;
   $('tip').style.top = event.offsetY + 14 + 'px';
   $('tip').style.left = Math.min(event.offsetX + 10, Math.max(0, width - 330)) + 'px';
 });
 $('diagram').addEventListener('mouseleave', () => { $('tip').hidden = true; });
-const signs = ['● event', '✕ lost message', '▨ cut off, or down', 'hatched bar: outcome unknown', 'dashed bar: failed', marks.length && '● red: anomaly', '● blue: led to it', D.necessary && '◆ without it, no violation'];
-$('legend').append(...signs.filter(Boolean).map((sign) => el('li', null, sign)));
-const pace = (event, by) => walk(event.shiftKey ? by * 10 : by);
+const legend = ['● event', '✕ lost message', '▨ partitioned or down', 'hatched bar: outcome unknown', 'dashed bar: failed', flagged.length && '● red: anomaly', '● blue: causal past', D.necessary && '◆ necessary for the violation'];
+$('legend').append(...legend.filter(Boolean).map((sign) => el('li', null, sign)));
+const onArrow = (event, by) => advance(event.shiftKey ? by * 10 : by);
 keys([
-  ['ArrowLeft ArrowRight', 'one event back or on; with Shift ten', (event) => pace(event, event.key === 'ArrowLeft' ? -1 : 1)],
+  ['ArrowLeft ArrowRight', 'previous or next event (Shift: 10)', (event) => onArrow(event, event.key === 'ArrowLeft' ? -1 : 1)],
   ['n', 'next anomaly', () => jump(1)],
   ['N', 'previous anomaly', () => jump(-1)],
   ['f', 'filter', () => $('filter').focus()],
-  ['/', 'find; Enter goes to the next', () => $('find').focus()],
-  ['+ -', 'closer, wider', (event) => zoom(event.key === '+' ? 0.5 : 2)],
-  ['0', 'the whole run', () => pan(0, shown.length)],
-  ['p', 'only what led to it, or all', () => look({ show: view.show ? '' : 'past', of: '' })],
-  ['a', 'event by event, or by time', () => look({ axis: view.axis ? '' : 'time' })],
+  ['/', 'find (Enter: next match)', () => $('find').focus()],
+  ['+ -', 'zoom in or out', (event) => zoom(event.key === '+' ? 0.5 : 2)],
+  ['0', 'fit the whole run', () => pan(0, shown.length)],
+  ['p', 'toggle causal past', () => setView({ show: view.show ? '' : 'past', of: '' })],
+  ['a', 'toggle time axis', () => setView({ axis: view.axis ? '' : 'time' })],
   HELP,
 ]);
-begin(() => {
-  choose();
+startPage(() => {
+  applyFilter();
   fields.forEach((show) => show());
   if (!N) return;
   const i = selected();
@@ -484,5 +485,5 @@ begin(() => {
   laneTable(i);
   inspector(i);
   eventTable(i);
-  $('status').textContent = `Event ${step[i]} of ${grouped(D.last)}, ${seconds(at[i])}: ${words(i)}`;
+  $('status').textContent = `Event ${step[i]} of ${grouped(D.last)}, ${seconds(at[i])}: ${label(i)}`;
 });

@@ -1,21 +1,22 @@
 'use strict';
-// What every page needs. Text from the data only ever becomes text: no element is made from it.
+// Helpers shared by all pages. Report data is only ever inserted as text, never as markup.
 const $ = (id) => document.getElementById(id);
-function complain(words) {
+function showError(text) {
   $('errors').hidden = false;
-  $('errors').append(words + '\n');
+  $('errors').append(text + '\n');
 }
-addEventListener('error', (event) => complain(`${event.message} (${event.lineno}:${event.colno})`));
-addEventListener('securitypolicyviolation', (event) => complain(`refused: ${event.blockedURI}`));
+addEventListener('error', (event) => showError(`${event.message} (${event.lineno}:${event.colno})`));
+addEventListener('securitypolicyviolation', (event) => showError(`blocked: ${event.blockedURI}`));
+// The report data.
 const D = JSON.parse($('data').textContent);
 
-function el(tag, attributes, ...inside) {
+function el(tag, attributes, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes || {})) {
     if (typeof value === 'function') element.addEventListener(name, value);
     else if (value !== false && value != null) element.setAttribute(name, value === true ? '' : value);
   }
-  element.append(...inside.flat(3).filter((part) => part != null && part !== false));
+  element.append(...children.flat(3).filter((part) => part != null && part !== false));
   return element;
 }
 const row = (...cells) => el('tr', null, cells.flat().map((cell) => (cell instanceof Element && /^T[DH]$/.test(cell.tagName) ? cell : el('td', null, cell))));
@@ -24,14 +25,14 @@ function table(into, head, rows) {
   $(into).replaceChildren(el('thead', null, el('tr', null, head.map((name) => el('th', name.startsWith('#') && { class: 'n' }, name.replace('#', ''))))), el('tbody', null, rows));
 }
 const grouped = (value) => value.toLocaleString('en');
-const counted = (count, what) => `${grouped(count)} ${what}${count === 1 ? '' : 's'}`;
-// Columns that grow are written as the steps between their numbers.
-function sums(steps) {
+const counted = (count, noun) => `${grouped(count)} ${noun}${count === 1 ? '' : 's'}`;
+// Decodes a delta-encoded column.
+function undelta(steps) {
   let sum = 0;
   return steps.map((by) => (sum += by));
 }
-// The first place in a sorted column that is not below a value.
-function place(column, value) {
+// Returns the first index in a sorted column whose entry is at least `value`.
+function lowerBound(column, value) {
   let [low, high] = [0, column.length];
   while (low < high) {
     const middle = (low + high) >> 1;
@@ -41,11 +42,11 @@ function place(column, value) {
   return low;
 }
 
-// The fragment of the address is all there is to a view.
+// The whole view state is stored in the URL fragment.
 let view = {};
 let draw = () => {};
-const read = () => { view = Object.fromEntries(new URLSearchParams(location.hash.slice(1))); };
-function look(changes) {
+const readView = () => { view = Object.fromEntries(new URLSearchParams(location.hash.slice(1))); };
+function setView(changes) {
   for (const [name, value] of Object.entries(changes)) {
     if (value === '' || value == null) delete view[name];
     else view[name] = String(value);
@@ -53,26 +54,26 @@ function look(changes) {
   history.replaceState(null, '', '#' + new URLSearchParams(view));
   draw();
 }
-function begin(drawn) {
-  draw = drawn;
-  read();
+function startPage(render) {
+  draw = render;
+  readView();
   draw();
-  addEventListener('hashchange', () => { read(); draw(); });
+  addEventListener('hashchange', () => { readView(); draw(); });
   addEventListener('resize', () => draw());
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => draw());
 }
-// A control that shows and sets one name of the view.
+// Binds a form control to one view parameter. Returns a function that refreshes the control.
 function control(id, name) {
-  $(id).addEventListener('input', (event) => look({ [name]: event.target.value }));
+  $(id).addEventListener('input', (event) => setView({ [name]: event.target.value }));
   return () => { if (document.activeElement !== $(id)) $(id).value = view[name] || ''; };
 }
 
 function keys(list) {
-  $('help').append(el('h2', null, 'Keys'), el('table', null, list.map(([names, words]) => row(names.split(' ').map((name) => el('kbd', null, { ArrowLeft: '←', ArrowRight: '→' }[name] || name)), words))), el('form', { method: 'dialog' }, el('button', null, 'Close')));
+  $('help').append(el('h2', null, 'Keyboard shortcuts'), el('table', null, list.map(([names, text]) => row(names.split(' ').map((name) => el('kbd', null, { ArrowLeft: '←', ArrowRight: '→' }[name] || name)), text))), el('form', { method: 'dialog' }, el('button', null, 'Close')));
   addEventListener('keydown', (event) => {
-    const [types, slides] = [event.target.matches('input, select'), event.target.matches('[type=range]')];
-    if (event.key === 'Escape' && types) event.target.blur();
-    if ((types && !slides) || event.ctrlKey || event.metaKey || event.altKey) return;
+    const [isTyping, isSlider] = [event.target.matches('input, select'), event.target.matches('[type=range]')];
+    if (event.key === 'Escape' && isTyping) event.target.blur();
+    if ((isTyping && !isSlider) || event.ctrlKey || event.metaKey || event.altKey) return;
     const found = list.find(([names]) => names.split(' ').includes(event.key));
     if (found) {
       event.preventDefault();
@@ -80,10 +81,11 @@ function keys(list) {
     }
   });
 }
-const HELP = ['?', 'these keys', () => $('help').showModal()];
+const HELP = ['?', 'show this help', () => $('help').showModal()];
 
+// Theme colours.
 let C = {};
-function sheet(id, height) {
+function setupCanvas(id, height) {
   const [canvas, scale, style] = [$(id), devicePixelRatio || 1, getComputedStyle(document.documentElement)];
   for (const name of ['bg', 'panel', 'line', 'ink', 'soft', 'ok', 'okfill', 'bad', 'badfill', 'unknown', 'need', 'cut', 'cutline', 'msg', 'strip']) C[name] = style.getPropertyValue('--' + name).trim();
   canvas.style.height = height + 'px';
@@ -117,17 +119,17 @@ function hatch(c, x, y, width, height, colour) {
   for (let at = x - height - ((x - height) % 6); at < x + width; at += 6) line(c, at, y + height, at + height, y, colour);
   c.restore();
 }
-// As much of the words as there is room for; nothing where that says nothing.
-function fit(c, words, room) {
-  if (c.measureText(words).width <= room) return words;
-  const letters = Math.floor(words.length * room / c.measureText(words).width) - 1;
-  return letters < 3 ? '' : words.slice(0, letters) + '…';
+// Truncates text to a width. Returns '' if fewer than three characters fit.
+function fit(c, text, space) {
+  if (c.measureText(text).width <= space) return text;
+  const letters = Math.floor(text.length * space / c.measureText(text).width) - 1;
+  return letters < 3 ? '' : text.slice(0, letters) + '…';
 }
-// An operation. Its outcome shows in its shape too: ok is filled, unknown is hatched and open to the right, failed is an outline.
-function bar(c, [x0, x1], y, height, outcome, words, hot) {
-  const [width, colour] = [Math.max(x1 - x0, 3), hot ? C.bad : outcome === 'unknown' ? C.unknown : C.ok];
+// Draws an operation: filled if ok, hatched and open-ended if unknown, a dashed outline if failed.
+function bar(c, [x0, x1], y, height, outcome, text, isFlagged) {
+  const [width, colour] = [Math.max(x1 - x0, 3), isFlagged ? C.bad : outcome === 'unknown' ? C.unknown : C.ok];
   if (outcome === 'ok') {
-    c.fillStyle = hot ? C.badfill : C.okfill;
+    c.fillStyle = isFlagged ? C.badfill : C.okfill;
     c.fillRect(x0, y, width, height);
   }
   if (outcome === 'unknown') {
@@ -137,15 +139,15 @@ function bar(c, [x0, x1], y, height, outcome, words, hot) {
     line(c, x0, y + height, x0 + width, y + height, colour);
   } else {
     c.strokeStyle = colour;
-    c.lineWidth = hot ? 2 : 1;
+    c.lineWidth = isFlagged ? 2 : 1;
     c.setLineDash(outcome === 'failed' ? [3, 2] : []);
     c.strokeRect(x0 + 0.5, y + 0.5, width - 1, height - 1);
     c.setLineDash([]);
   }
   c.fillStyle = C.ink;
-  c.fillText(fit(c, words, width - 14), x0 + 8, y + height / 2 + 1);
+  c.fillText(fit(c, text, width - 14), x0 + 8, y + height / 2 + 1);
 }
-// Round numbers along an axis, at most so many.
+// Returns up to about `most` round tick values for an axis.
 function ticks(from, to, most) {
   const rough = (to - from) / most;
   if (!(rough > 0)) return [from];

@@ -1,7 +1,7 @@
-// What a sweep found. A meter stands beside each count, so that the tables are the pictures.
+// Report for a sweep. Each count has a bar next to it, so the tables double as charts.
 const terms = () => (view.filter || '').toLowerCase().split(/\s+/).filter(Boolean);
 const isWanted = (name) => terms().every((term) => name.toLowerCase().includes(term));
-const again = (seed) => `quorate sim${D.flags} --seed ${seed}`;
+const rerunCommand = (seed) => `quorate sim${D.flags} --seed ${seed}`;
 const meter = (share) => {
   const bar = el('span', { class: 'meter' });
   bar.style.width = Math.max(share * 100, 0) + '%';
@@ -12,46 +12,46 @@ const logShare = (count, most) => (count ? Math.log(count + 1) / Math.log(most +
 function failures() {
   const all = D.kinds.flatMap(({ name, all, seeds }) => [
     el('h2', null, el('span', { class: 'bad' }, '✗ '), `${name} `, el('span', { class: 'soft' }, `in ${counted(all, 'seed')}`)),
-    el('div', { class: 'scroll' }, el('table', { class: 'seeds' }, seeds.map(([seed, words, events, page]) => row(page ? el('a', { href: page }, seed) : seed, words || '', number(events), el('code', null, again(seed)))))),
-    all > seeds.length ? el('p', { class: 'soft' }, `and ${counted(all - seeds.length, 'seed')} more: failures.txt beside this file lists them`) : '',
+    el('div', { class: 'scroll' }, el('table', { class: 'seeds' }, seeds.map(([seed, message, events, page]) => row(page ? el('a', { href: page }, seed) : seed, message || '', number(events), el('code', null, rerunCommand(seed)))))),
+    all > seeds.length ? el('p', { class: 'soft' }, `and ${counted(all - seeds.length, 'more seed')}, listed in failures.txt next to this file`) : '',
   ]);
-  const diverged = D.diverged.length ? [el('h2', { class: 'bad' }, '✗ Not the same the second time'), el('p', { class: 'mono' }, D.diverged.join(' '))] : [];
+  const diverged = D.diverged.length ? [el('h2', { class: 'bad' }, '✗ Nondeterministic: a second run differed'), el('p', { class: 'mono' }, D.diverged.join(' '))] : [];
   $('failures').replaceChildren(...diverged, ...all);
 }
-function marks() {
+function coverage() {
   const most = Math.max(...D.marks.map(([, count]) => count));
   const never = D.marks.filter(([, count]) => !count).length;
-  $('reached').textContent = never ? `${counted(never, 'branch').replace('branchs', 'branches')} of ${D.marks.length} never reached` : `All ${D.marks.length} were reached.`;
+  $('reached').textContent = never ? `${grouped(never)} of ${D.marks.length} never reached.` : `All ${D.marks.length} were reached.`;
   const rows = D.marks.filter(([name]) => isWanted(name)).sort((a, b) => a[1] - b[1]);
-  table('marks', ['branch', '#times', ''], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'bad' }, count ? name : `✗ ${name}`), count ? number(count) : el('td', { class: 'n bad' }, 'never'), meter(logShare(count, most)))));
+  table('marks', ['coverage point', '#hits', ''], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'bad' }, count ? name : `✗ ${name}`), count ? number(count) : el('td', { class: 'n bad' }, 'never'), meter(logShare(count, most)))));
 }
 function faults() {
   const most = Math.max(...D.faults.map(([, , , mattered]) => mattered));
   const rows = D.faults.filter(([name]) => isWanted(name)).sort((a, b) => b[3] - a[3]);
-  const word = (planned, fired) => (planned ? (fired ? '' : 'never began') : 'not drawn');
-  table('faults', ['fault', '#planned', '#began', '#mattered', ''], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: planned && !mattered ? 'bad' : planned ? '' : 'soft' }, planned && !mattered ? `✗ ${name}` : name), number(planned), number(fired), word(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, word(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
+  const status = (planned, fired) => (planned ? (fired ? '' : 'never started') : 'not generated');
+  table('faults', ['fault', '#planned', '#started', '#had an effect', ''], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: planned && !mattered ? 'bad' : planned ? '' : 'soft' }, planned && !mattered ? `✗ ${name}` : name), number(planned), number(fired), status(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, status(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
 }
 function properties() {
   const rows = D.properties.filter(([name]) => isWanted(name)).sort((a, b) => b[1] - a[1]);
-  table('properties', ['promise', ''], rows.map(([name, broken]) => row(name, el('td', { class: broken ? 'bad' : '' }, broken ? `✗ broken in ${counted(broken, 'seed')}` : 'holds'))));
+  table('properties', ['property', 'result'], rows.map(([name, violations]) => row(name, el('td', { class: violations ? 'bad' : '' }, violations ? `✗ violated in ${counted(violations, 'seed')}` : 'holds'))));
 }
-const took = (micros) => (micros < 1000 ? `${micros} µs` : micros < 1e6 ? `${Number((micros / 1e3).toPrecision(3))} ms` : `${Number((micros / 1e6).toPrecision(3))} s`);
+const duration = (micros) => (micros < 1000 ? `${micros} µs` : micros < 1e6 ? `${Number((micros / 1e3).toPrecision(3))} ms` : `${Number((micros / 1e6).toPrecision(3))} s`);
 function costs() {
   $('costs').hidden = !D.costs;
   if (!D.costs) return;
-  for (const [id, name, steps, show] of [['times', 'from', D.costs.times, took], ['sizes', 'events from', D.costs.sizes, grouped]]) {
+  for (const [id, name, steps, show] of [['times', 'time (at least)', D.costs.times, duration], ['sizes', 'events (at least)', D.costs.sizes, grouped]]) {
     const most = Math.max(...steps.map(([, count]) => count));
     table(id, ['#' + name, '#seeds', ''], steps.map(([from, count]) => row(number(show(from)), number(count), meter(count / most))));
   }
-  table('longest', ['seed', '#took', '#events', 'again'], D.costs.longest.map(([seed, micros, events]) => row(seed, number(took(micros)), number(events), el('code', null, again(seed)))));
+  table('longest', ['seed', '#time', '#events', 'command'], D.costs.longest.map(([seed, micros, events]) => row(seed, number(duration(micros)), number(events), el('code', null, rerunCommand(seed)))));
 }
 const fields = [control('filter', 'filter')];
-keys([['f /', 'filter branches, faults and promises', () => $('filter').focus()], HELP]);
+keys([['f /', 'filter coverage points, faults and properties', () => $('filter').focus()], HELP]);
 failures();
 costs();
-begin(() => {
+startPage(() => {
   fields.forEach((show) => show());
-  marks();
+  coverage();
   faults();
   properties();
   $('status').textContent = terms().length ? `Filtered by ${view.filter}` : '';

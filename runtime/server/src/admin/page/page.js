@@ -1,6 +1,6 @@
 "use strict";
-const at = id => document.getElementById(id);
-const say = (element, text) => { if (element.textContent !== text) element.textContent = text; };
+const byId = id => document.getElementById(id);
+const setText = (element, text) => { if (element.textContent !== text) element.textContent = text; };
 
 const grouped = count => count.toLocaleString("en");
 const size = bytes => {
@@ -15,7 +15,7 @@ const time = micros => {
   if (micros < 1e6) return `${micros < 1e4 ? (micros / 1e3).toFixed(1) : Math.round(micros / 1e3)} ms`;
   return `${(micros / 1e6).toFixed(1)} s`;
 };
-const lasted = micros => {
+const duration = micros => {
   const seconds = Math.floor(micros / 1e6);
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
@@ -23,27 +23,27 @@ const lasted = micros => {
   return `${Math.floor(seconds / 86400)} d`;
 };
 
-// Makes the children of an element be so many, and touches only what is new or gone: what somebody has selected stays.
+// Adds or removes children to reach `count`. Existing ones are reused, so that a text selection survives a refresh.
 const children = (element, tag, count) => {
   while (element.children.length > count) element.lastElementChild.remove();
   while (element.children.length < count) element.append(document.createElement(tag));
   return element.children;
 };
 
-// Rows of cells, each a text or { text, kind, link }.
-const table = (id, heads, rows) => {
-  const [head, body] = at(id).children;
-  const names = children(children(head, "tr", 1)[0], "th", heads.length);
-  heads.forEach((text, column) => say(names[column], text));
+// Fills a table. Each cell is a string or { text, kind, link }.
+const table = (id, headers, rows) => {
+  const [head, body] = byId(id).children;
+  const names = children(children(head, "tr", 1)[0], "th", headers.length);
+  headers.forEach((text, column) => setText(names[column], text));
   const lines = children(body, "tr", rows.length);
   rows.forEach((row, line) => {
     const cells = children(lines[line], "td", row.length);
     row.forEach((cell, column) => {
       const { text, kind = "", link } = typeof cell === "object" ? cell : { text: cell };
       const place = cells[column];
-      place.dataset.head = heads[column];
+      place.dataset.head = headers[column];
       if (place.className !== kind) place.className = kind;
-      if (!link) return say(place, text);
+      if (!link) return setText(place, text);
       if (place.firstElementChild?.getAttribute("href") === link && place.textContent === text) return;
       const anchor = document.createElement("a");
       anchor.href = link;
@@ -53,10 +53,10 @@ const table = (id, heads, rows) => {
   });
 };
 
-// Lines over the last minute, the newest at the right, all to one scale. Returns where the scale ends.
+// Plots series for the last minute on a shared scale, newest on the right. Returns the scale's maximum.
 const chart = (id, lines) => {
   const top = Math.max(1, ...Object.values(lines).flat());
-  const svg = at(id);
+  const svg = byId(id);
   Object.entries(lines).forEach(([kind, values], line) => {
     let path = svg.children[line];
     if (!path) {
@@ -71,27 +71,27 @@ const chart = (id, lines) => {
   return top;
 };
 
-const SIGNS = { ok: "●", degraded: "▲", fail: "■" };
+const ICONS = { ok: "●", degraded: "▲", fail: "■" };
 let ring = { epoch: null, homes: [] };
 
 const showVerdict = report => {
   const own = report.members.find(member => member.node).node;
   const verdict = report.verdict === "ok" && own.troubles.length ? "degraded" : report.verdict;
-  at("verdict").className = verdict;
-  say(at("sign"), SIGNS[verdict]);
-  say(at("word"), verdict.toUpperCase());
-  say(at("summary"), report.summary);
-  say(at("cluster"), report.cluster);
-  say(at("seen"), `epoch ${report.epoch}, as ${report.seen_by} sees it`);
-  const troubles = children(at("troubles"), "li", own.troubles.length);
-  own.troubles.forEach((trouble, line) => say(troubles[line], `${report.seen_by}: ${trouble}`));
-  document.title = `${SIGNS[verdict]} ${report.cluster}: ${report.summary}`;
+  byId("verdict").className = verdict;
+  setText(byId("sign"), ICONS[verdict]);
+  setText(byId("word"), verdict.toUpperCase());
+  setText(byId("summary"), report.summary);
+  setText(byId("cluster"), report.cluster);
+  setText(byId("seen"), `epoch ${report.epoch}, as seen by ${report.seen_by}`);
+  const alarmItems = children(byId("troubles"), "li", own.troubles.length);
+  own.troubles.forEach((alarm, line) => setText(alarmItems[line], `${report.seen_by}: ${alarm}`));
+  document.title = `${ICONS[verdict]} ${report.cluster}: ${report.summary}`;
 };
 
 const showMembers = report => {
   const rows = report.members.map(member => {
     const isUp = member.state === "up";
-    const state = isUp ? "● up" : `■ ${member.state} for ${lasted(member.for_us ?? 0)}`;
+    const state = isUp ? "● up" : `■ ${member.state} for ${duration(member.for_us ?? 0)}`;
     return [
       member.node || !isUp || !member.admin ? member.name : { text: member.name, link: `http://${member.admin}/ui/` },
       { text: state, kind: isUp ? "ok" : "fail" },
@@ -101,94 +101,94 @@ const showMembers = report => {
       member.client,
     ];
   });
-  table("members", ["Name", "State", "Round trip", "Waits to be sent", "Partitions", "Clients at"], rows);
+  table("members", ["Name", "State", "Round trip", "Send queue", "Partitions", "Client address"], rows);
 };
 
 const showLoad = node => {
   const { load, minute } = node;
   const rate = kind => grouped(Math.ceil(load[kind].count / Math.max(1, load.seconds)));
-  const slowest = kind => load[kind].count ? time(load[kind].p99_us) : "–";
-  say(at("reads"), rate("reads"));
-  say(at("writes"), rate("writes"));
-  say(at("failed"), load.failed ? `${grouped(load.failed)} failed in ${load.seconds} s` : "");
-  say(at("reads-time"), slowest("reads"));
-  say(at("writes-time"), slowest("writes"));
-  say(at("rates-top"), `up to ${grouped(chart("rates", { reads: minute.reads, writes: minute.writes }))}`);
-  say(at("times-top"), `up to ${time(chart("times", { reads: minute.reads_p99_us, writes: minute.writes_p99_us }))}`);
+  const p99 = kind => load[kind].count ? time(load[kind].p99_us) : "–";
+  setText(byId("reads"), rate("reads"));
+  setText(byId("writes"), rate("writes"));
+  setText(byId("failed"), load.failed ? `${grouped(load.failed)} failed in ${load.seconds} s` : "");
+  setText(byId("reads-time"), p99("reads"));
+  setText(byId("writes-time"), p99("writes"));
+  setText(byId("rates-top"), `max ${grouped(chart("rates", { reads: minute.reads, writes: minute.writes }))}`);
+  setText(byId("times-top"), `max ${time(chart("times", { reads: minute.reads_p99_us, writes: minute.writes_p99_us }))}`);
 };
 
-const showFigures = (name, node) => {
-  say(at("own"), `This node, ${name}`);
+const showStats = (name, node) => {
+  setText(byId("own"), `This node, ${name}`);
   const share = node.disk_total_bytes ? ` (${Math.floor(100 * node.disk_free_bytes / node.disk_total_bytes)}%)` : "";
-  const figures = {
-    "State": node.state, "Up for": lasted(node.uptime_us), "Keys": grouped(node.keys), "Data": size(node.data_bytes),
+  const stats = {
+    "State": node.state, "Uptime": duration(node.uptime_us), "Keys": grouped(node.keys), "Data": size(node.data_bytes),
     "Disk free": size(node.disk_free_bytes) + share, "Memory": size(node.memory_bytes),
-    "Clients": grouped(node.clients), "Requests at work": grouped(node.in_flight),
+    "Clients": grouped(node.clients), "Requests in flight": grouped(node.in_flight),
     "Version": node.version + (node.commit ? ` (${node.commit.slice(0, 7)})` : ""),
   };
-  const places = children(at("figures"), "div", Object.keys(figures).length);
-  Object.entries(figures).forEach(([head, value], place) => {
-    if (!places[place].children.length) places[place].append(document.createElement("dt"), document.createElement("dd"));
-    say(places[place].children[0], head);
-    say(places[place].children[1], value);
+  const items = children(byId("figures"), "div", Object.keys(stats).length);
+  Object.entries(stats).forEach(([head, value], place) => {
+    if (!items[place].children.length) items[place].append(document.createElement("dt"), document.createElement("dd"));
+    setText(items[place].children[0], head);
+    setText(items[place].children[1], value);
   });
 };
 
 const showRing = report => {
   const { all, ok, quorum, lost } = report.partitions;
-  const words = `${grouped(all)} partitions: ${grouped(ok)} with every copy, ${grouped(quorum)} with a quorum of them, ${grouped(lost)} without`;
-  say(at("partitions"), words);
-  at("ring").setAttribute("aria-label", words);
+  const summary = `${grouped(all)} partitions: ${grouped(ok)} with all replicas up, ${grouped(quorum)} degraded, ${grouped(lost)} without a quorum`;
+  setText(byId("partitions"), summary);
+  byId("ring").setAttribute("aria-label", summary);
   const up = new Set(report.members.filter(member => member.state === "up").map(member => member.name));
-  // So many squares at most; one that stands for several partitions shows the worst.
-  const each = Math.ceil(ring.homes.length / 256);
-  const squares = children(at("ring"), "span", each ? Math.ceil(ring.homes.length / each) : 0);
+  // Draw at most 256 squares. A square that covers several partitions shows the worst state among them.
+  const perSquare = Math.ceil(ring.homes.length / 256);
+  const squares = children(byId("ring"), "span", perSquare ? Math.ceil(ring.homes.length / perSquare) : 0);
   for (let square = 0; square < squares.length; square++) {
-    const parts = ring.homes.slice(square * each, (square + 1) * each);
-    const spare = homes => homes.filter(home => up.has(home)).length - Math.floor(homes.length / 2) - 1;
-    const isWhole = parts.every(homes => homes.every(home => up.has(home)));
-    const kind = parts.some(homes => spare(homes) < 0) ? "lost" : isWhole ? "" : "quorum";
+    const parts = ring.homes.slice(square * perSquare, (square + 1) * perSquare);
+    const spare = replicas => replicas.filter(replica => up.has(replica)).length - Math.floor(replicas.length / 2) - 1;
+    const allUp = parts.every(replicas => replicas.every(replica => up.has(replica)));
+    const kind = parts.some(replicas => spare(replicas) < 0) ? "lost" : allUp ? "" : "quorum";
     if (squares[square].className !== kind) squares[square].className = kind;
-    squares[square].title = `partition ${square * each}: ${parts[0].join(", ")}`;
+    squares[square].title = `partition ${square * perSquare}: ${parts[0].join(", ")}`;
   }
 };
 
-const showTexts = report => {
-  const keyspaces = report.keyspaces.map(({ prefix, mode, n, r, w }) => [prefix || "all others", mode, `${n}`, `${r}`, `${w}`]);
-  table("keyspaces", ["Keys that begin with", "Mode", "Copies", "A read waits for", "A write waits for"], keyspaces);
+const showTables = report => {
+  const keyspaces = report.keyspaces.map(({ prefix, mode, n, r, w }) => [prefix || "(default)", mode, `${n}`, `${r}`, `${w}`]);
+  table("keyspaces", ["Key prefix", "Mode", "Replicas (N)", "Read quorum (R)", "Write quorum (W)"], keyspaces);
   const log = report.log.toReversed().map(line => [line.time.slice(11, 19), { text: line.level, kind: line.level }, line.event, line.text]);
-  table("log", ["Time (UTC)", "Level", "Event", ""], log);
+  table("log", ["Time (UTC)", "Level", "Event", "Message"], log);
 };
 
-const ask = async path => {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
-  if (!answer.ok) throw new Error(await answer.text());
-  return answer.json();
+const fetchJson = async path => {
+  const response = await fetch(path, { signal: AbortSignal.timeout(5000) });
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
 };
 
-let heard = Date.now();
+let lastResponseAt = Date.now();
 const refresh = async () => {
   try {
-    const report = await ask("/v1/status");
-    if (ring.epoch !== report.epoch) ring = await ask("/v1/ring");
+    const report = await fetchJson("/v1/status");
+    if (ring.epoch !== report.epoch) ring = await fetchJson("/v1/ring");
     const own = report.members.find(member => member.node);
     showVerdict(report);
     showMembers(report);
     showLoad(own.node);
-    showFigures(own.name, own.node);
+    showStats(own.name, own.node);
     showRing(report);
-    showTexts(report);
-    heard = Date.now();
-    at("plain").hidden = true;
-    at("live").hidden = false;
-    at("live").classList.remove("stale");
+    showTables(report);
+    lastResponseAt = Date.now();
+    byId("plain").hidden = true;
+    byId("live").hidden = false;
+    byId("live").classList.remove("stale");
   } catch (error) {
-    at("live").classList.add("stale");
-    at("verdict").className = "fail";
-    say(at("sign"), SIGNS.fail);
-    say(at("word"), "NO ANSWER");
-    say(at("summary"), `for ${lasted((Date.now() - heard) * 1e3)} from this node; what stands below is old`);
-    document.title = `${SIGNS.fail} no answer`;
+    byId("live").classList.add("stale");
+    byId("verdict").className = "fail";
+    setText(byId("sign"), ICONS.fail);
+    setText(byId("word"), "NO RESPONSE");
+    setText(byId("summary"), `This node has not responded for ${duration((Date.now() - lastResponseAt) * 1e3)}; the data below is stale`);
+    document.title = `${ICONS.fail} no response`;
   }
   setTimeout(refresh, 1000);
 };
