@@ -1,5 +1,5 @@
-# Prometheus alert rules for a Quorate cluster: `rule_files: [alerts.yml]`. Every node is scraped at /metrics of its admin
-# port. Every node tells how it sees the others, so `instance` names who says it.
+# Prometheus alert rules for a Quorate cluster. Load with `rule_files: [alerts.yml]` and scrape /metrics on every node's
+# admin port. Each node reports its own view of its peers, so `instance` is the reporting node.
 groups:
   - name: quorate
     rules:
@@ -9,75 +9,75 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Some keys cannot be read or written
-          description: Even the node that sees most misses a majority in {{ $value }} partitions. Ask `quorate cluster status` who is down, and start them again on their data directories.
+          description: Even the best-connected node cannot reach a majority of replicas for {{ $value }} partitions. Run `quorate cluster status` to find the nodes that are down, and restart them on their data directories.
 
       - alert: QuorateSilent
         expr: absent(quorate_build_info)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No node of any cluster is heard
-          description: Either none runs, or Prometheus does not reach their admin ports.
+          summary: No Quorate node is reporting metrics
+          description: Either no node is running, or Prometheus cannot reach the admin ports.
 
       - alert: QuorateNothingToSpare
         expr: max by (job) (quorate_cluster_failures_tolerated) == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The next failure costs keys
-          description: Everything works, and no further member may fail. `quorate cluster status` names who is away.
+          summary: The cluster cannot tolerate another failure
+          description: All keys are available, but one more node failure can make some unavailable. Run `quorate cluster status` to find the members that are down.
 
       - alert: QuorateMemberAway
         expr: min by (job, peer) (1 - quorate_peer_state{state="up"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: No node reaches {{ $labels.peer }}
-          description: Start it again on its data directory, or look at the network around it.
+          summary: No node can reach {{ $labels.peer }}
+          description: Restart the node on its data directory, or check its network connectivity.
 
       - alert: QuorateNodeStaysOut
         expr: quorate_node_state{state="blank"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} runs and counts for nothing"
-          description: Its peers do not know its data. /readyz of its admin port says why.
+          summary: "{{ $labels.instance }} is fenced and serves no requests"
+          description: The node is running, but its peers do not recognise its data. See /readyz on its admin port for the reason.
 
       - alert: QuorateDiskTrouble
         expr: quorate_disk_trouble{kind!="space-low"} == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has trouble with its disk: {{ $labels.kind }}"
-          description: /readyz?verbose of its admin port names the file, what still works, and what to do.
+          summary: "{{ $labels.instance }} has a disk alarm: {{ $labels.kind }}"
+          description: See /readyz?verbose on its admin port for the affected file, the impact and the next step.
 
       - alert: QuorateDiskLow
         expr: quorate_disk_bytes{kind="free"} / on (job, instance) quorate_disk_bytes{kind="total"} < 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has less than 10 % of its disk left"
-          description: Once it is full, writes are refused until there is room again.
+          summary: "{{ $labels.instance }} has less than 10% free disk space"
+          description: When the disk is full, the node rejects writes until space is freed.
 
       - alert: QuorateClockDoubted
         expr: quorate_clock_trusted == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The clock of {{ $labels.instance }} differs from the others
-          description: It refuses new writes in lww keyspaces. Look at its time synchronisation.
+          summary: The clock of {{ $labels.instance }} is out of sync with its peers
+          description: The node rejects new writes in lww keyspaces. Check its time synchronisation.
 
       - alert: QuorateRequestsFail
         expr: sum by (job) (rate(quorate_requests_total{result!~"ok|miss"}[5m])) / sum by (job) (rate(quorate_requests_total[5m])) > 0.01
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: More than 1 % of the requests fail
-          description: The label `result` says how; `quorate cluster status` what is wrong.
+          summary: More than 1% of requests are failing
+          description: The `result` label gives the type of failure. Run `quorate cluster status` to find the cause.
 
       - alert: QuorateSlow
         expr: histogram_quantile(0.99, sum by (job, op, le) (rate(quorate_request_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: One {{ $labels.op }} in a hundred takes more than half a second
-          description: quorate_stall_seconds_total says whether a disk or a busy machine holds the nodes up.
+          summary: p99 latency of {{ $labels.op }} exceeds 500 ms
+          description: Check quorate_stall_seconds_total to see whether a slow disk or an overloaded machine is stalling the nodes.
