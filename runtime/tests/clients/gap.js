@@ -1,5 +1,5 @@
-// A client of the whole cluster, for `gap`: writes without a break to many keys, and says how long it went without an
-// answer whenever it is asked. Arguments: where ioredis lies, then the ports.
+// A cluster-mode ioredis client for `gap`. Writes continuously to many keys. For each line of input, prints the longest
+// time in ms without an acknowledgement since the previous line. Arguments: the path of ioredis, then the ports.
 const [library, ...ports] = process.argv.slice(2);
 const Redis = require(library);
 const cluster = new Redis.Cluster(ports.map((port) => ({ host: "127.0.0.1", port: Number(port) })));
@@ -7,7 +7,7 @@ cluster.on("error", () => {});
 
 let last = process.hrtime.bigint();
 let longest = 0n;
-const note = () => {
+const recordGap = () => {
   const now = process.hrtime.bigint();
   if (now - last > longest) longest = now - last;
   return now;
@@ -17,15 +17,15 @@ const note = () => {
   for (let number = 0; ; number++) {
     try {
       await cluster.set(`gap${number % 997}`, "x");
-      last = note();
+      last = recordGap();
     } catch {
-      // Not answered: the gap goes on.
+      // The write failed, so the gap continues.
     }
   }
 })();
 
 process.stdin.on("data", () => {
-  note();
+  recordGap();
   console.log(Number(longest) / 1e6);
   longest = 0n;
 });

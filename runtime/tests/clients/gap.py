@@ -1,4 +1,4 @@
-"""The same client as gap.js, by redis-py. Arguments: the ports."""
+"""The redis-py equivalent of gap.js. Arguments: the ports."""
 import sys, threading, time
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisError
@@ -15,7 +15,7 @@ def write():
         try:
             cluster.set(f"gap{number % 997}", "x")
         except (RedisError, OSError):
-            continue  # not answered: the gap goes on
+            continue  # the write failed, so the gap continues
         now = time.monotonic()
         last, longest = now, max(longest, now - last)
 

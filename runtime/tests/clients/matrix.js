@@ -1,4 +1,4 @@
-// ioredis and node-redis, plain and in cluster mode, against each node whose port is given.
+// Tests ioredis and node-redis, in standalone and cluster mode, against each node whose port is given.
 
 const assert = require('assert');
 const Redis = require('ioredis');
@@ -6,15 +6,15 @@ const { createClient, createCluster } = require('redis');
 
 const ports = process.argv.slice(2).map(Number);
 
-// A map of RESP 3 comes as an object, one of RESP 2 as names and values in turn.
+// A map is an object in RESP 3, and an array of alternating names and values in RESP 2.
 function fields(reply) {
   if (!Array.isArray(reply)) return reply;
   return Object.fromEntries(reply.flatMap((name, at) => (at % 2 ? [] : [[name, reply[at + 1]]])));
 }
 
-// In these three `call` sends any command, whose first argument is its key.
+// In the checks below, `call` sends a raw command whose first argument is its key.
 
-async function ends(client, call) {
+async function checkTtl(client, call) {
   assert.equal(await call('SET', 'js:t', '1', 'EX', '100'), 'OK');
   assert.ok(await client.ttl('js:t') > 90);
   assert.ok(await client.persist('js:t'));
@@ -28,45 +28,45 @@ async function ends(client, call) {
   assert.equal(await client.ttl('js:t'), -2);
 }
 
-async function besideEachOther(client, call) {
+async function checkSiblings(client, call) {
   await client.del('sib:js');
   for (const value of ['a', 'b']) await call('Q.PUT', 'sib:js', value);
   const { values, ctx } = fields(await call('Q.GET', 'sib:js', 'META'));
   assert.deepEqual(values.sort(), ['a', 'b']);
-  await assert.rejects(client.expire('sib:js', 50), /2 values that nobody has merged/);
-  // Whoever has read both replaces both.
+  await assert.rejects(client.expire('sib:js', 50), /2 unmerged siblings/);
+  // A write with the context of both siblings replaces both.
   await call('Q.PUT', 'sib:js', 'ab', 'CTX', ctx);
   assert.deepEqual(await call('Q.SIBLINGS', 'sib:js'), ['ab']);
   assert.ok(await client.expire('sib:js', 50));
   assert.ok(await client.ttl('sib:js') > 40);
 }
 
-async function levels(call) {
+async function checkLevels(call) {
   const written = fields(await call('Q.PUT', 'js:l', 'v', 'LEVEL', 'all', 'META'));
   assert.deepEqual([written.level, written.acks], ['all', 3]);
-  for (const [level, homes] of [['one', 1], ['quorum', 2], ['all', 3]]) {
+  for (const [level, replicas] of [['one', 1], ['quorum', 2], ['all', 3]]) {
     const read = fields(await call('Q.GET', 'js:l', 'LEVEL', level, 'META'));
     assert.deepEqual([read.values, read.version, read.level], [['v'], written.version, level]);
-    assert.ok(read.acks >= homes && read.via.length === read.acks, JSON.stringify(read));
+    assert.ok(read.acks >= replicas && read.via.length === read.acks, JSON.stringify(read));
   }
   await assert.rejects(call('Q.PUT', 'js:l', 'w', 'W', '4'), /LEVEL/);
   await assert.rejects(call('Q.GET', 'js:l', 'LEVEL', 'linearizable'), /LEVEL/);
 }
 
-async function endsSiblingsAndLevels(client, call) {
-  await ends(client, call);
-  await besideEachOther(client, call);
-  await levels(call);
+async function checkTtlSiblingsAndLevels(client, call) {
+  await checkTtl(client, call);
+  await checkSiblings(client, call);
+  await checkLevels(call);
 }
 
-// A client of the whole cluster has many connections, so this is for the others.
-async function levelOfConnection(call) {
+// Standalone clients only: the level is set per connection, and a cluster-mode client has several.
+async function checkConnectionLevel(call) {
   await call('Q.CONSISTENCY', 'READ', 'one', 'WRITE', 'all');
   assert.equal(fields(await call('Q.PUT', 'js:l', 'v', 'META')).acks, 3);
   assert.equal(fields(await call('Q.GET', 'js:l', 'META')).level, 'one');
 }
 
-async function ioredisPlain(port) {
+async function ioredisStandalone(port) {
   const client = new Redis(port);
   assert.equal(await client.set('js:a', '1'), 'OK');
   assert.equal(await client.get('js:a'), '1');
@@ -78,13 +78,13 @@ async function ioredisPlain(port) {
     assert.equal(value, at % 2 ? String((at - 1) / 2) : 'OK');
   });
   assert.deepEqual(await client.mget('js:1', 'js:none'), ['1', null]);
-  const call = (...words) => client.call(...words);
-  await endsSiblingsAndLevels(client, call);
+  const call = (...args) => client.call(...args);
+  await checkTtlSiblingsAndLevels(client, call);
   await client.del('cas:js');
   assert.equal(await client.set('cas:js', '1', 'NX'), 'OK');
   assert.equal(await client.set('cas:js', '2', 'NX'), null);
   assert.equal(await client.incr('cas:js'), 2);
-  await levelOfConnection(call);
+  await checkConnectionLevel(call);
   client.disconnect();
 }
 
@@ -93,7 +93,7 @@ async function ioredisCluster(port) {
   for (let at = 0; at < 100; at++) await client.set(`jc:${at}`, at);
   for (let at = 0; at < 100; at++) assert.equal(await client.get(`jc:${at}`), String(at));
   assert.equal(client.nodes().length, 3);
-  await endsSiblingsAndLevels(client, (...words) => client.call(...words));
+  await checkTtlSiblingsAndLevels(client, (...args) => client.call(...args));
   client.disconnect();
 }
 
@@ -105,26 +105,26 @@ async function nodeRedis(port, RESP) {
   assert.equal(await client.del('nr:a'), 1);
   await client.set('nr:t', '1', { EX: 100 });
   assert.ok(await client.expire('nr:t', 50) && await client.ttl('nr:t') <= 50);
-  const call = (...words) => client.sendCommand(words);
-  await endsSiblingsAndLevels(client, call);
-  await levelOfConnection(call);
+  const call = (...args) => client.sendCommand(args);
+  await checkTtlSiblingsAndLevels(client, call);
+  await checkConnectionLevel(call);
   await client.close();
   const cluster = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }], defaults: { RESP } });
   await cluster.connect();
   for (let at = 0; at < 50; at++) await cluster.set(`nc:${at}`, String(at));
   for (let at = 0; at < 50; at++) assert.equal(await cluster.get(`nc:${at}`), String(at));
-  await endsSiblingsAndLevels(cluster, (...words) => cluster.sendCommand(words[1], false, words));
+  await checkTtlSiblingsAndLevels(cluster, (...args) => cluster.sendCommand(args[1], false, args));
   await cluster.close();
 }
 
 (async () => {
   for (const port of ports) {
-    await ioredisPlain(port);
+    await ioredisStandalone(port);
     await ioredisCluster(port);
     for (const RESP of [2, 3]) await nodeRedis(port, RESP);
   }
   const version = (name) => require(`${name}/package.json`).version;
-  console.log(`ioredis ${version('ioredis')}, node-redis ${version('redis')} ok: plain and cluster, ${ports.length} nodes`);
+  console.log(`ioredis ${version('ioredis')}, node-redis ${version('redis')} ok: standalone and cluster, ${ports.length} nodes`);
 })().catch((error) => {
   console.error(error);
   process.exit(1);

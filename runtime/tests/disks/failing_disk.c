@@ -1,6 +1,6 @@
-/* A disk that fails on demand, for one process: every change of files below $QUORATE_TEST_DIR ends with the error whose
- * number stands in the file $QUORATE_TEST_DISK_ERROR, while that file is there. Reads go on. With a `+` before the number
- * only the making of files fails, as when somebody changes who may write to a directory. */
+/* Preloaded into a process to inject disk errors. While the file $QUORATE_TEST_DISK_ERROR exists, creating, writing and
+ * syncing files under $QUORATE_TEST_DIR fail with the errno that it contains. Reads still work. With a `+` before the
+ * number, only file creation fails, as after a change of directory permissions. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -15,27 +15,27 @@
 
 #define REAL(name) static __typeof__(name) *real; if (!real) real = dlsym(RTLD_NEXT, #name)
 
-/* The error for a change of `path`, or 0. */
-static int wanted(const char *path, int makes) {
-    const char *folder = getenv("QUORATE_TEST_DIR"), *order = getenv("QUORATE_TEST_DISK_ERROR");
+/* Returns the errno to inject for a change to `path`, or 0. */
+static int injected_error(const char *path, int is_create) {
+    const char *folder = getenv("QUORATE_TEST_DIR"), *error_file = getenv("QUORATE_TEST_DISK_ERROR");
     char text[16] = "";
-    if (!folder || !order || strncmp(path, folder, strlen(folder)) != 0) return 0;
-    FILE *file = fopen(order, "r");
+    if (!folder || !error_file || strncmp(path, folder, strlen(folder)) != 0) return 0;
+    FILE *file = fopen(error_file, "r");
     if (!file) return 0;
     char *line = fgets(text, sizeof text, file);
     fclose(file);
-    if (!line || (text[0] == '+' && !makes)) return 0;
+    if (!line || (text[0] == '+' && !is_create)) return 0;
     return atoi(text);
 }
 
 static int fails(int fd) {
     char link[64], path[4096];
-    int before = errno;
+    int saved_errno = errno;
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t length = readlink(link, path, sizeof path - 1);
     path[length < 0 ? 0 : length] = 0;
-    int error = length < 0 ? 0 : wanted(path, 0);
-    errno = error ? error : before;
+    int error = length < 0 ? 0 : injected_error(path, 0);
+    errno = error ? error : saved_errno;
     return error != 0;
 }
 
@@ -50,7 +50,7 @@ int open64(const char *path, int flags, ...) {
     va_start(rest, flags);
     mode_t mode = flags & O_CREAT ? va_arg(rest, mode_t) : 0;
     va_end(rest);
-    int error = flags & O_CREAT ? wanted(path, 1) : 0;
+    int error = flags & O_CREAT ? injected_error(path, 1) : 0;
     if (error) { errno = error; return -1; }
     return real(path, flags, mode);
 }
